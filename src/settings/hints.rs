@@ -10,7 +10,7 @@ pub(crate) const NAMED_QUEUES: &str = "write a named queue as [[queue_def]]";
 const AGE_WORDS: [&str; 3] = ["ttl", "message_ttl", "retention"];
 
 /// Sections whose keys are named in hints.
-const SECTIONS: [&str; 22] = [
+const SECTIONS: [&str; 23] = [
     "listener",
     "access",
     "jwt",
@@ -29,6 +29,7 @@ const SECTIONS: [&str; 22] = [
     "bridge.in",
     "bridge_queue",
     "unpack",
+    "expect",
     "fleet",
     "admin",
     "clock",

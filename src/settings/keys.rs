@@ -6,8 +6,8 @@ use serde::forward_to_deserialize_any;
 
 use crate::raw::{
     Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawBridgeQueue, RawBudget, RawClock, RawDurability,
-    RawFleet, RawIn, RawJwt, RawLimits, RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef,
-    RawQueueRule, RawStore, RawTopicRule, RawUnpack, RawUpstream,
+    RawExpect, RawFleet, RawIn, RawJwt, RawLimits, RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue,
+    RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUnpack, RawUpstream,
 };
 
 /// A table, or a list of tables.
@@ -50,6 +50,7 @@ pub fn section(path: &str) -> Option<Section> {
         "bridge.in" => Section::List(fields_of::<RawIn>()),
         "bridge_queue" => Section::List(fields_of::<RawBridgeQueue>()),
         "unpack" => Section::List(fields_of::<RawUnpack>()),
+        "expect" => Section::List(fields_of::<RawExpect>()),
         "fleet" => Section::Table(fields_of::<RawFleet>()),
         "access" => Section::Table(fields_of::<RawAccess>()),
         "jwt" => Section::Table(fields_of::<RawJwt>()),

@@ -26,9 +26,10 @@ const MOSQUITTO_OPTIONS: [&str; 8] = [
 ];
 
 impl Settings {
-    /// Warnings about the contents of the ACL file and of the key file for tokens.
+    /// Warnings about the contents of the ACL file and of the key file for tokens, and about expected users.
     pub fn access_warnings(&self, access: &Access) -> Vec<String> {
         let mut warnings = self.acl_warnings(access);
+        warnings.extend(self.expect_warnings(access));
         if let (Some(jwt), Some(keys)) = (&self.access.jwt, &access.policy.tokens) {
             warnings.extend(keys.flaws().iter().map(|flaw| format!("{}: {flaw}", jwt.key_file.display())));
         }
@@ -72,6 +73,11 @@ pub(crate) fn in_filters(raw: &Raw, settings: &Settings, origins: &Origins) -> V
     }
     for (index, rule) in raw.topic_rule.iter().enumerate() {
         found.extend(star(&rule.filter).map(|what| (format!("topic_rule[{index}].filter"), what)));
+    }
+    for (index, rule) in raw.expect.iter().enumerate() {
+        found.extend(
+            rule.filter.as_deref().and_then(star).map(|what| (format!("expect[{index}].filter"), what)),
+        );
     }
     for (index, queue) in raw.queue_def.iter().enumerate() {
         let stars = queue.bind.iter().filter_map(|filter| star(filter));

@@ -8,6 +8,7 @@
 mod browser;
 mod clients;
 mod device;
+mod expected;
 mod fleet;
 pub mod import;
 mod import_access;

@@ -43,6 +43,9 @@ url = "mqtt://localhost:2"
 filter = "c/#"
 [[unpack]]
 filter = "+/pack"
+[[expect]]
+user = "a"
+within = "1m"
 "#;
 
 const SPECIAL_CHANGES: &str = "tests/reference/key_changes.toml";

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tidegate_model::status::DataUsage;
+use tidegate_model::text::{counted, some_of};
 
 use crate::report::overview::problems::DISK_FULL;
 
@@ -44,6 +45,12 @@ pub struct Report {
     /// A local topic of the messages that a central broker denies, and that stay queued. Absent otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub denied_and_queued: Option<String>,
+    /// The number of expected devices that are overdue. Absent if there are none.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub overdue: u64,
+    /// The names of the devices that became overdue last, at most ten. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub overdue_names: Vec<String>,
     /// Messages from clients in a second.
     pub r#in: Option<f64>,
     /// Messages that wait.
@@ -99,7 +106,17 @@ pub(crate) fn kilobytes(bytes: u64) -> u64 {
     bytes.div_ceil(1000)
 }
 
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
 impl Report {
+    /// The overdue devices in words: `3 overdue devices (a, b and 1 more)`.
+    pub(crate) fn overdue_devices(&self) -> String {
+        let devices = counted(self.overdue, "overdue device", "overdue devices");
+        format!("{devices} ({})", some_of(&self.overdue_names, self.overdue))
+    }
+
     pub(crate) fn is_disk_full(&self) -> bool {
         self.has(DISK_FULL)
     }

@@ -1,6 +1,6 @@
 //! Builds this gateway's reports from its overview, and decides when one is due.
 //!
-//! A report is due when the state or the problems change, when the backlog doubles or halves, and after a
+//! A report is due when the state, the problems or the overdue devices change, when the backlog doubles or halves, and after a
 //! fixed time. While the bridge is offline it is renewed at each sample, so the first one after an outage is
 //! fresh.
 //!
@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use heapless::Deque;
+use tidegate_bridge::presence::REPORT_BYTES_MAX;
 use tidegate_model::refusals::text::plain;
+use tidegate_model::text::name;
 
 use super::report::{
     DEGRADED, DataKilobytes, LEDGERS_MAX, OTHER_BRIDGES, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report, VERSION,
@@ -91,6 +93,8 @@ impl Reporter {
         let more = last_sent.waiting.max(report.waiting);
         let has_health_changed = last_sent.state != report.state
             || last_sent.problems != report.problems
+            || last_sent.overdue != report.overdue
+            || last_sent.overdue_names != report.overdue_names
             || last_sent.denied_and_queued.is_some() != report.denied_and_queued.is_some();
         let has_doubled_or_halved = more >= WAITING_MIN && more / 2 >= less;
         has_health_changed
@@ -125,7 +129,7 @@ impl Reporter {
         let denied_and_queued = denied_topic.map(|topic| plain(topic, PROBLEM_BYTES_MAX).into_string());
         let flow = &overview.flow;
         let disk = &overview.disk;
-        Report {
+        let mut report = Report {
             v: VERSION,
             at: overview.now / 1000,
             every_s: self.every_millis / 1000,
@@ -135,6 +139,8 @@ impl Reporter {
             since: since / 1000,
             problems: listed(problems),
             denied_and_queued,
+            overdue: overview.overdue.count,
+            overdue_names: overview.overdue.devices.iter().map(|device| name(&device.name).into()).collect(),
             r#in: flow.in_per_s.map(|rate| (rate * 10.0).round() / 10.0),
             waiting: flow.waiting,
             oldest_s: flow.oldest_ms.map(|millis| millis / 1000),
@@ -147,7 +153,13 @@ impl Reporter {
             devices: flow.devices,
             away_s_d: self.hours.iter().map(|(_, offline_millis)| offline_millis).sum::<u64>() / 1000,
             data_kb: data(overview),
+        };
+
+        // A report that is too long would not be sent at all.
+        while !report.overdue_names.is_empty() && report.to_json().len() > REPORT_BYTES_MAX {
+            report.overdue_names.pop();
         }
+        report
     }
 }
 
@@ -189,7 +201,7 @@ fn data(overview: &Overview) -> BTreeMap<String, DataKilobytes> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::status::{BudgetStatus, DataUsage};
+    use tidegate_model::status::{BudgetStatus, DataUsage, OverdueDevice};
 
     use super::*;
     use crate::report::overview::{BridgeView, LinkView};
@@ -275,8 +287,10 @@ mod tests {
             ..BridgeView::default()
         };
         overview.bridges = (0..16).map(bridge).collect();
+        overview.overdue.devices =
+            vec![OverdueDevice { name: "\"".repeat(60), ..OverdueDevice::default() }; 10];
         let report = reporter().sample(&overview).unwrap();
-        assert!(report.to_json().len() < tidegate_bridge::presence::REPORT_BYTES_MAX);
+        assert!(report.to_json().len() <= REPORT_BYTES_MAX);
         assert_eq!(report.bridges.values().map(|terms| terms["dropped_queue_full"]).sum::<u64>(), 16 << 32);
         let data = |name: &str| (report.data_kb[name].period, report.data_kb[name].budget);
         assert_eq!((data(&"0".repeat(64)), data("*")), ((4_000_000, Some(5_000_000)), (48_000_000, None)));

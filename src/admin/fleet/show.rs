@@ -38,6 +38,7 @@ pub fn render(table: &Table, all: bool, now: u64) -> String {
             gateways[..shown].iter().map(|(name, gateway)| cells(name, gateway, now)).collect();
         out = table::fitted(HEAD, &rows, COLUMNS);
     }
+    out.extend(gateways[..shown].iter().filter_map(|(name, gateway)| overdue(name, gateway)));
     out.extend(denials(&gateways));
     append_summary(&mut out, &gateways, shown, needs_attention);
     if table.left_out() > 0 {
@@ -70,6 +71,13 @@ fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
     let problems = report.map(|report| report.problems.join(" ")).unwrap_or_default();
     let state = if is_offline { "offline" } else { state.as_str() };
     [name.to_owned(), state.to_owned(), since, waiting, full, version, problems]
+}
+
+/// The sentence on a gateway's overdue devices, if it has any.
+fn overdue(name: &str, gateway: &Gateway) -> Option<String> {
+    let report = gateway.report.as_ref().filter(|report| report.overdue > 0)?;
+    let verb = if gateway.state() == GatewayState::Away { "last reported" } else { "has" };
+    Some(wrapped(&format!("{name} {verb} {}.", report.overdue_devices()), 0))
 }
 
 /// One paragraph for all gateways whose messages are denied and stay queued, since they share the central ACL.

@@ -10,6 +10,7 @@ use serde::Serialize;
 use tidegate_bridge::io::diagnose::TEST_PAYLOAD;
 use tidegate_bridge::presence::REPORT_BYTES_MAX;
 use tidegate_model::refusals::text::plain;
+use tidegate_model::status::OVERDUE_NAMED_MAX;
 use tidegate_model::{SharedSort, natural_order};
 
 use super::report::{DEGRADED, LEDGERS_MAX, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report};
@@ -191,6 +192,8 @@ fn read(payload: &[u8]) -> Option<Report> {
     report.problems.shrink_to_fit();
     let shown = |name: &str| plain(name, PROBLEM_BYTES_MAX).into_string();
     report.denied_and_queued = report.denied_and_queued.as_deref().map(shown);
+    report.overdue_names =
+        report.overdue_names.iter().take(OVERDUE_NAMED_MAX).map(|name| shown(name)).collect();
     let ledgers = report.bridges.iter().take(LEDGERS_MAX + 1).map(|(bridge, terms)| {
         (shown(bridge), terms.iter().take(TERMS_MAX).map(|(term, count)| (shown(term), *count)).collect())
     });

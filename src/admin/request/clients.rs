@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tidegate_model::refusals::Cause;
+use tidegate_model::status::Overdue;
 
 use crate::report::refused::Refused;
 
@@ -297,6 +298,11 @@ pub struct ClientListQuery {
 }
 
 impl ClientListQuery {
+    /// The most clients that the response lists.
+    pub fn page_size(&self) -> usize {
+        self.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX)
+    }
+
     /// Whether `find` is empty or occurs in one of `texts`: a client's identifier, user name and address.
     pub fn means(&self, texts: &[Option<&str>]) -> bool {
         let find = self.find.to_lowercase();
@@ -361,6 +367,9 @@ pub struct ClientEnvelope {
     /// The number of matching clients on all pages together. Set only for a list of clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total: Option<u64>,
+    /// The overdue devices, if there are any. For one name, only those that it stands for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue: Option<Overdue>,
     /// Flattened into the same JSON object.
     #[serde(flatten)]
     pub answer: ClientResponse,

@@ -33,6 +33,8 @@ pub(crate) enum Timer {
     Pieces,
     /// The unpacker checks whether it can confirm the final pack of each gateway that has stopped packing.
     LastPacks,
+    /// The expected device of this name may be overdue, or its state topic needs an update.
+    Device(Arc<str>),
 }
 
 /// All pending timers, the earliest first. The code that sets a timer remembers its time, to cancel it.

@@ -152,6 +152,7 @@ impl Broker {
             Space::Decided => self.transactions.restore_decision(key, value)?,
             Space::Broker => {
                 self.links.notes.restore(key, value);
+                self.expected.restore(key, value);
                 restore_method(&mut self.dispatcher, key, value);
                 self.wills.restore_owner(&mut self.dispatcher, key, value);
                 self.transactions.restore_owner(key, value);

@@ -6,9 +6,10 @@ use anyhow::bail;
 use clap::Args;
 use tidegate_admin::request::clients::{CLIENTS_LISTED_MAX, Client, ClientEnvelope, ClientResponse};
 use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::status::{Overdue, OverdueDevice};
 use tidegate_model::text::table::Heading::{Number, Text};
 use tidegate_model::text::table::fitted;
-use tidegate_model::text::{counted, span};
+use tidegate_model::text::{counted, duration, span};
 
 use super::decode;
 use super::local::LocalArgs;
@@ -46,22 +47,25 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
 
-    let ClientEnvelope { now, total, answer: ClientResponse::Clients(clients), .. } = decode(&body)? else {
+    let ClientEnvelope { now, total, overdue, answer: ClientResponse::Clients(clients), .. } = decode(&body)?
+    else {
         bail!("unexpected response from the gateway")
     };
+    let overdue = overdue.unwrap_or_default();
     let screen = Screen::stdout();
     let notes = if screen.is_some() {
         legend(&clients) + &rejected_note(&admin, &args.local, &clients)?
     } else {
         String::new()
     };
-    if clients.is_empty() && screen.is_some() {
+    if clients.is_empty() && overdue.count == 0 && screen.is_some() {
         show(&format!("No client is connected, and none has a session.\n{notes}"))?;
         return Ok(ExitCode::SUCCESS);
     }
 
     let missing = total.unwrap_or(0).saturating_sub(clients.len() as u64);
-    let table = table(&clients, missing, now, screen.map_or(usize::MAX, |screen| screen.columns));
+    let columns = screen.map_or(usize::MAX, |screen| screen.columns);
+    let table = table(&clients, missing, now, columns) + &overdue_table(&overdue, columns);
     let connected = grouped(clients.iter().filter(|client| client.connected).count() as u64);
     let listed = counted(clients.len() as u64, "client", "clients");
     show_with_verdict(&(table + &notes), &format!("{listed} listed, {connected} of them connected.\n"))?;
@@ -120,6 +124,33 @@ fn table(clients: &[Client], missing: u64, now: u64, columns: usize) -> String {
     let mut out = fitted(head, &rows, columns);
     if missing > 0 {
         out += &format!("{} not listed.\n", counted(missing, "more client is", "more clients are"));
+    }
+    out
+}
+
+/// The overdue devices have a table of their own, since they may never have connected. Empty if there are none.
+fn overdue_table(overdue: &Overdue, columns: usize) -> String {
+    if overdue.count == 0 {
+        return String::new();
+    }
+    let head =
+        [Text("DEVICE"), Text("NAMED BY"), Text("STATE"), Number("FOR"), Number("WITHIN"), Text("FILTER")];
+    let row = |device: &OverdueDevice| {
+        [
+            plain(&device.name, NAME_BYTES_MAX).into_string(),
+            device.kind.key().to_owned(),
+            "overdue".to_owned(),
+            span(device.overdue_ms / 1000),
+            duration(device.within_ms),
+            plain(device.filter.as_deref().unwrap_or("-"), NAME_BYTES_MAX).into_string(),
+        ]
+    };
+
+    let mut out =
+        format!("\n{}", fitted(head, &overdue.devices.iter().map(row).collect::<Vec<_>>(), columns));
+    if overdue.unlisted() > 0 {
+        let more = counted(overdue.unlisted(), "more overdue device is", "more overdue devices are");
+        out += &format!("{more} not listed.\n");
     }
     out
 }

@@ -71,7 +71,7 @@ pub struct FleetArgs {
     /// Prints all reports as JSON.
     #[arg(long, conflicts_with_all = ["all", "alert"])]
     json: bool,
-    /// Exits with 2 if this holds for any gateway: offline=15m, full=7d, waiting=100000; repeatable.
+    /// Exits with 2 if this holds for any gateway: offline=15m, full=7d, waiting=100000, overdue=1; repeatable.
     #[arg(long, value_name = "WHAT=VALUE")]
     alert: Vec<Alert>,
     /// Keeps running and serves Prometheus metrics.

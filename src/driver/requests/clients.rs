@@ -6,14 +6,15 @@ use std::rc::Rc;
 
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::request::clients::{
-    CLIENTS_LISTED_MAX, Client, ClientBacklog, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest,
-    ClientResponse, ClientStates, Connection, SentTo, Sort, Subscription, UserNames, WillView,
+    Client, ClientBacklog, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest, ClientResponse,
+    ClientStates, Connection, SentTo, Sort, Subscription, UserNames, WillView,
 };
 use tidegate_admin::request::paging::{Page, Window, page};
 use tidegate_admin::request::{Reply, RequestError};
 use tidegate_broker::{Broker, SessionBacklog, SessionStatus};
 use tidegate_model::api::Will;
 use tidegate_model::refusals::{Cause, Change, Entry};
+use tidegate_model::status::{OVERDUE_NAMED_MAX, Overdue, OverdueDevice};
 use tidegate_model::text::counted;
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::{ConnId, Now, SessionExpiry, Wall};
@@ -104,6 +105,7 @@ pub fn handle(
     reactor.hub.borrow().slots().sample_rates(now.mono);
     let mut next = None;
     let mut total = None;
+    let overdue = overdue(&reactor.hub.borrow(), &request, now);
     let result = match request {
         ClientRequest::Refused(names) => {
             Ok(ClientResponse::Refused(refused(&reactor.hub.borrow(), names, |_| true)))
@@ -128,11 +130,46 @@ pub fn handle(
             return drop(tokio::task::spawn_local(end(Rc::clone(reactor), name, seen, reply)));
         }
     };
-    let _ = reply.send(result.map(|answer| ClientEnvelope { next, total, ..envelope(reactor, answer, now) }));
+    let _ = reply.send(result.map(|answer| ClientEnvelope {
+        next,
+        total,
+        overdue,
+        ..envelope(reactor, answer, now)
+    }));
 }
 
 fn envelope(reactor: &Reactor, answer: ClientResponse, now: Now) -> ClientEnvelope {
-    ClientEnvelope { api: 1, now: reactor.calendar().date(now.wall).0, next: None, total: None, answer }
+    let now = reactor.calendar().date(now.wall).0;
+    ClientEnvelope { api: 1, now, next: None, total: None, overdue: None, answer }
+}
+
+/// The overdue devices that the answer to `request` shows; `None` if there are none.
+fn overdue(hub: &Hub, request: &ClientRequest, now: Now) -> Option<Overdue> {
+    let broker = hub.broker();
+    let overdue = match request {
+        ClientRequest::Refused(_) => broker.overdue(OVERDUE_NAMED_MAX, now),
+        ClientRequest::Clients(query, _) => broker.overdue(query.page_size(), now),
+        ClientRequest::Client(name, names) => {
+            let user = KnownClient::find(hub, name, *names).and_then(|known| known.user);
+            let is_meant = |device: &OverdueDevice| device.name == *name || device.has_client(name, user);
+            let devices: Vec<_> = overdue_as(broker, name, user, now).filter(is_meant).collect();
+            let longest_ms = devices.iter().map(|device| device.overdue_ms).max()?;
+            Overdue { count: devices.len() as u64, devices, longest_ms }
+        }
+        ClientRequest::Disconnect(_) | ClientRequest::End(..) => return None,
+    };
+    (overdue.count > 0).then_some(overdue)
+}
+
+/// The overdue devices that have one of these two names.
+pub fn overdue_as(
+    broker: &Broker,
+    client_id: &str,
+    user: Option<&str>,
+    now: Now,
+) -> impl Iterator<Item = OverdueDevice> + use<> {
+    let of_user = user.filter(|user| *user != client_id).and_then(|user| broker.overdue_device(user, now));
+    broker.overdue_device(client_id, now).into_iter().chain(of_user)
 }
 
 /// The recent rejections that `wanted` selects, the latest first.
@@ -234,7 +271,7 @@ fn clients<'a>(
         }
         after => after.map(|after| (0, after)),
     };
-    let limit = query.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX);
+    let limit = query.page_size();
     let matching = KnownClient::all(hub, query.recent, names).filter(|known| matches(hub, query, known));
     let keys = matching.map(|known| (rank(&known), known.name));
     Ok(page(keys, cursor, Window { offset: query.offset, limit, reverse: query.reverse }))

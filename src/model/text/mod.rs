@@ -61,6 +61,17 @@ pub fn time_of_day(millis: u64) -> String {
     instant(millis).split_once(' ').map_or_else(String::new, |(_, time)| time.to_owned())
 }
 
+/// The listed `names` of `count` things: `a`, `a and b`, `a, b and 9 more`.
+pub fn some_of(names: &[impl AsRef<str>], count: u64) -> String {
+    let unlisted = count.saturating_sub(names.len() as u64);
+    let more = (unlisted > 0).then(|| format!("{} more", crate::refusals::text::grouped(unlisted)));
+    let parts: Vec<&str> = names.iter().map(AsRef::as_ref).chain(more.as_deref()).collect();
+    match &parts[..] {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => parts.concat(),
+    }
+}
+
 /// `1 message`, `48,210 messages`.
 pub fn messages(count: u64) -> String {
     counted(count, "message", "messages")

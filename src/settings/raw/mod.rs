@@ -10,6 +10,7 @@ mod admin;
 mod bridge;
 mod bridge_queue;
 mod declare;
+mod expect;
 mod key_levels;
 mod limits;
 mod listener;
@@ -24,6 +25,7 @@ pub use bridge::{RawBridge, RawBudget, RawIn, RawOut, RawPack, RawUpstream};
 pub use bridge_queue::RawBridgeQueue;
 pub(crate) use declare::DISK_BYTES_MAX;
 pub use declare::{MIB, Number, Seconds, Section};
+pub use expect::{RawExpect, RawNames};
 pub use key_levels::RawKey;
 pub use limits::{RawDurability, RawLimits, RawMqtt, RawStore};
 pub use listener::RawListener;
@@ -53,6 +55,8 @@ pub struct Raw {
     pub bridge_queue: Vec<RawBridgeQueue>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unpack: Vec<RawUnpack>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub expect: Vec<RawExpect>,
     pub fleet: RawFleet,
     pub access: RawAccess,
     pub jwt: RawJwt,

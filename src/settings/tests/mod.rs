@@ -4,6 +4,7 @@ mod admin;
 mod age_limits;
 mod bridge_queues;
 mod bridges;
+mod expect;
 mod fleet;
 mod ineffective;
 mod layers;

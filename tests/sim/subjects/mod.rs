@@ -4,6 +4,7 @@ mod backlog;
 mod budget;
 mod clocks;
 mod damage;
+mod expected;
 mod expiry;
 mod outage;
 mod relaxed;

@@ -233,7 +233,9 @@
  * @property {number[]} publish_qos
  * @property {{ own: number, own_bytes: number, shared: number, ends_with_session: number } | null} backlog
  */
-/** @typedef {{ now: number, clients: Client[], total: number }} ClientList */
+/** @typedef {{ name: string, overdue_ms: number, within_ms: number, filter: string | null }} OverdueDevice */
+/** @typedef {{ count: number, devices: OverdueDevice[] }} Overdue */
+/** @typedef {{ now: number, clients: Client[], total: number, overdue?: Overdue }} ClientList */
 
 /**
  * @typedef {object} ClientDetails

@@ -53,7 +53,7 @@ pub struct StatusArgs {
     /// Prints health, problems and main figures as JSON.
     #[arg(long, conflicts_with = "json")]
     overview: bool,
-    /// Exits with 2 if the condition holds: offline=15m, full=7d or waiting=100000; repeatable.
+    /// Exits with 2 if the condition holds: offline=15m, full=7d, waiting=100000 or overdue=1; repeatable.
     #[arg(long, value_name = "CONDITION", conflicts_with_all = ["json", "overview"])]
     alert: Vec<Alert>,
     #[command(flatten)]

@@ -17,8 +17,9 @@ use tidegate_admin::report::refused::Refused;
 use tidegate_admin::request::clients::{ClientDetails, ClientEnvelope, ClientResponse};
 use tidegate_model::refusals::Cause;
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::duration;
+use tidegate_model::status::{Overdue, OverdueDevice};
 use tidegate_model::text::url::encode_segment;
+use tidegate_model::text::{duration, some_of};
 
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
@@ -59,12 +60,16 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
 
-    let ClientEnvelope { answer, now, .. } = decode(&body)?;
+    let ClientEnvelope { answer, now, overdue, .. } = decode(&body)?;
+    let overdue = overdue.unwrap_or_default();
     let advice = Advice::new(&args.local.settings(), &reach);
     let (text, verdict) = match (answer, name) {
-        (ClientResponse::Refused(refused), _) => all_rejections(refused, &advice, now),
+        (ClientResponse::Refused(refused), _) => {
+            let (rejections, verdict) = all_rejections(refused, &advice, now);
+            (all_overdue(&overdue) + &rejections, verdict)
+        }
         (ClientResponse::Client(known), Some(name)) => {
-            let text = explain(name, *known, &reach, &advice, now)?;
+            let text = explain(name, *known, &overdue, &reach, &advice, now)?;
             let verdict = opening(&text);
             (text, verdict)
         }
@@ -76,6 +81,22 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
 
 fn path_of(name: &str) -> String {
     format!("/api/v1/clients/{}", encode_segment(name))
+}
+
+/// The paragraph on all overdue devices. Empty if there are none.
+fn all_overdue(overdue: &Overdue) -> String {
+    if overdue.count == 0 {
+        return String::new();
+    }
+    let names: Vec<_> = overdue.devices.iter().map(|device| shown(&device.name)).collect();
+    let subject = counted(overdue.count, "device is", "devices are");
+    wrapped(&format!("{subject} overdue: {}.", some_of(&names, overdue.count)), 0) + "\n"
+}
+
+/// The paragraph on one overdue device.
+fn overdue_device(device: &OverdueDevice) -> String {
+    let time = duration(device.overdue_ms);
+    wrapped(&format!("{} has been overdue for {time}. {}", shown(&device.name), device.expectation()), 0)
 }
 
 /// The list of rejections, and its verdict.
@@ -97,6 +118,7 @@ fn all_rejections(mut refused: Vec<Refused>, advice: &Advice, now: u64) -> (Stri
 fn explain(
     name: &str,
     mut known: ClientDetails,
+    overdue: &Overdue,
     reach: &AdminClient,
     advice: &Advice,
     now: u64,
@@ -111,6 +133,10 @@ fn explain(
         Err(error) => return Err(error),
     };
     paragraphs.extend(of_clients);
+    if paragraphs.is_empty() && overdue.count > 0 {
+        paragraphs.push(wrapped("The gateway remembers no connection of it since its start.", 0));
+    }
+    paragraphs.splice(..0, overdue.devices.iter().map(overdue_device));
     Ok(if paragraphs.is_empty() { unknown(name, &known) } else { paragraphs.join("\n") })
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use tidegate_model::refusals::Cause;
 use tidegate_model::status::Status;
 use tidegate_model::text::remedy::Remedy;
-use tidegate_model::text::{counted, name, span};
+use tidegate_model::text::{counted, name, some_of, span};
 
 use super::Rank::{ClientsRejected, DevicesLost, Listed};
 use super::{Diagnosis, argument, denials};
@@ -324,9 +324,9 @@ pub(crate) fn rejections_headline(facts: &Facts, now: u64) -> Option<(String, St
 
 /// `a, b, c and 9 more`.
 fn some_names<'a>(clients: impl ExactSizeIterator<Item = &'a String>) -> String {
-    let more = clients.len().saturating_sub(SILENT_MAX);
+    let count = clients.len() as u64;
     let names: Vec<_> = clients.take(SILENT_MAX).map(|client| name(client)).collect();
-    format!("{} and {more} more", names.join(", "))
+    some_of(&names, count)
 }
 
 /// An interval as it reads after "every", rounded: `minute`, `hour`, `5 min`.

@@ -9,17 +9,17 @@ import { link } from '../route.js';
 import { isOperator } from '../state.js';
 import { actions, button, columns, foldedList, note, pill, properties, section, topicText } from '../widgets.js';
 import { aclCheck } from './acl.js';
-import { isLoss, offlinePill, protocolOf, rejections } from './devices.js';
+import { isLoss, offlinePill, overdueDevices, protocolOf, rejections } from './devices.js';
 
-/** @import { Client, ClientDetails, Connection } from '../types.js' */
+/** @import { Client, ClientDetails, Connection, Overdue } from '../types.js' */
 
 /** @param {string} name */
 const pathOf = (name) => `clients/${encodeURIComponent(name)}`;
 
 /** @type {import('../state.js').Loader} */
 export async function loadDevice({ name }) {
-  /** @type {{ now: number, client: ClientDetails }} */
-  const { now, client: details } = await get(pathOf(name));
+  /** @type {{ now: number, client: ClientDetails, overdue?: Overdue }} */
+  const { now, client: details, overdue } = await get(pathOf(name));
   const { client } = details;
   const last = details.connections.at(0);
   const isKnown = Boolean(client || last);
@@ -36,6 +36,7 @@ export async function loadDevice({ name }) {
           ? button('Disconnect…', () => disconnect(client, details))
           : button('Delete session…', () => deleteSession(client, details)))),
     rejections(details.refused.filter((one) => one.ended == null), now, false),
+    overdueDevices(overdue),
     userClients(name, details),
     client
       ? columns(

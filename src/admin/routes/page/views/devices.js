@@ -8,7 +8,7 @@ import { link } from '../route.js';
 import { isOperator } from '../state.js';
 import { foldedList, note, pill, remedySteps, section, toggle } from '../widgets.js';
 
-/** @import { Client, ClientList, Refused } from '../types.js' */
+/** @import { Client, ClientList, Overdue, OverdueDevice, Refused } from '../types.js' */
 
 const STATES = [['', 'Any state'], ['true', 'Connected'], ['false', 'Offline']];
 const QOS_LEVELS = [['', 'Any QoS'], ...['0', '1', '2'].map((qos) => [qos, `Sends QoS ${qos}`])];
@@ -19,7 +19,7 @@ export async function loadDevices({ params }) {
   const filters = Object.fromEntries(['find', 'connected', 'qos', 'user'].map((name) => [name, params.get(name)]));
   const isFiltered = Object.values(filters).some(Boolean);
   /** @type {[ClientList, { refused: Refused[] }]} */
-  const [{ now, clients, total }, { refused }] = await Promise.all([
+  const [{ now, clients, total, overdue }, { refused }] = await Promise.all([
     get('clients', { ...filters, ...paging, clients_only: true, recent: true }),
     get('refused'),
   ]);
@@ -27,6 +27,7 @@ export async function loadDevices({ params }) {
     (isFiltered ? `${number(total)} found` : `${counted(total, 'client')}, ${number(Math.min(total, connected))} connected`);
   return (overview) => [
     rejections(refused.filter((one) => one.ended == null && now - one.last < DAY_MS), now, true),
+    overdueDevices(overdue),
     section('list', title(overview.clients.connected),
       toolbar(
         search('find-devices', 'Client ID, user or address', params),
@@ -38,6 +39,20 @@ export async function loadDevices({ params }) {
         : note(isFiltered ? 'No client matches.' : 'No client is connected, and none has a session.'),
       pager(paging, total)),
   ];
+}
+
+/** The expected devices that have not published in time. @param {Overdue | undefined} overdue */
+export function overdueDevices(overdue) {
+  if (!overdue) return false;
+  const row = (/** @type {OverdueDevice} */ one) => h('li', {},
+    h('span', { class: 'dot warn' }),
+    h('div', {},
+      h('a', { href: link('device', one.name) }, one.name), ` has been overdue for ${duration(one.overdue_ms)}.`,
+      h('small', {}, `It must publish${one.filter ? ` on ${one.filter}` : ''} at least every ${duration(one.within_ms)}.`)));
+  const unlisted = overdue.count - overdue.devices.length;
+  return section('overdue', 'Overdue',
+    foldedList(overdue.devices.map(row), 10),
+    unlisted > 0 && note(`${counted(unlisted, 'more device is', 'more devices are')} not listed.`));
 }
 
 /** @param {Client} client */

@@ -1,0 +1,174 @@
+//! The devices that the `[[expect]]` rules name, given the users of the password files.
+//!
+//! A name is one device, whether it is a user name or a client ID, and the first rule with that name applies.
+//!
+//! Bound: [`DEVICES_MAX`]. Users beyond it cause a warning and no error, because a new password must never keep
+//! a gateway from starting.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tidegate_access::fill_in_names;
+use tidegate_access::policy::Access;
+use tidegate_model::expected::{DEVICES_MAX, ExpectedDevice, NameKind};
+use tidegate_model::glob::pattern_matches;
+use tidegate_model::text::name;
+use tidegate_model::{BrokerConfig, pack, topic};
+
+use crate::Settings;
+use crate::ineffective::WARNINGS_MAX;
+
+/// One checked `[[expect]]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpectRule {
+    pub(crate) kind: NameKind,
+    /// Never empty. Only those of users can be patterns.
+    pub(crate) names: Vec<String>,
+    pub(crate) within: Duration,
+    /// This and `state_topic` still have their placeholder.
+    pub(crate) filter: Option<String>,
+    pub(crate) state_topic: Option<String>,
+}
+
+impl Settings {
+    /// The devices that must publish.
+    pub fn expected_devices(&self, access: &Access) -> Vec<ExpectedDevice> {
+        Roster::of(self, access).devices
+    }
+
+    /// Warnings about names that match nobody, and about devices that get no state topic.
+    pub(crate) fn expect_warnings(&self, access: &Access) -> Vec<String> {
+        let mut warnings = Roster::of(self, access).warnings;
+        if warnings.len() > WARNINGS_MAX {
+            let more = warnings.len() - WARNINGS_MAX;
+            warnings.truncate(WARNINGS_MAX);
+            warnings.push(format!("[[expect]]: {more} further warnings are left out"));
+        }
+        warnings
+    }
+}
+
+/// The devices so far, in the order of their rules.
+#[derive(Default)]
+struct Roster<'a> {
+    devices: Vec<ExpectedDevice>,
+    /// Also those beyond [`DEVICES_MAX`].
+    names: BTreeSet<&'a str>,
+    state_topics: BTreeSet<String>,
+    warnings: Vec<String>,
+}
+
+impl<'a> Roster<'a> {
+    fn of(settings: &'a Settings, access: &'a Access) -> Self {
+        let mut roster = Self::default();
+        if settings.expect.is_empty() {
+            return roster;
+        }
+
+        let users = access.policy.users.as_ref().map(|users| users.names()).unwrap_or_default();
+        for rule in &settings.expect {
+            for written in &rule.names {
+                let names = match rule.kind {
+                    NameKind::User if is_pattern(written) => {
+                        users.iter().copied().filter(|user| pattern_matches(written, user)).collect()
+                    }
+                    NameKind::User if !may_log_in(written, settings, access) => Vec::new(),
+                    NameKind::User | NameKind::Client => vec![written.as_str()],
+                };
+                roster.add(rule, written, &names, &settings.limits);
+            }
+        }
+
+        if roster.names.len() > DEVICES_MAX {
+            let count = roster.names.len();
+            let warning = format!(
+                "[[expect]] matches {count} devices, and only the first {DEVICES_MAX} are expected; narrow its patterns"
+            );
+            roster.warnings.insert(0, warning);
+        }
+        roster
+    }
+
+    /// Adds the `names` that one name or pattern of a rule matches.
+    fn add(&mut self, rule: &ExpectRule, written: &str, names: &[&'a str], limits: &BrokerConfig) {
+        let place = format!("[[expect]] with {} = \"{}\"", rule.kind.key(), name(written));
+        let count_before = self.names.len();
+
+        for &device in names {
+            if !self.names.insert(device) || self.names.len() > DEVICES_MAX {
+                continue;
+            }
+            let mut state_topic = None;
+            if let Some(template) = &rule.state_topic {
+                match self.claim_topic(template, device, limits) {
+                    Ok(topic) => state_topic = Some(topic.into()),
+                    Err(why) => self
+                        .warnings
+                        .push(format!("{place}: {} gets no state topic, since {why}", name(device))),
+                }
+            }
+            let filter =
+                rule.filter.as_ref().map(|filter| filter.replace(placeholder(rule.kind), device).into());
+            let ExpectRule { kind, within, .. } = *rule;
+            self.devices.push(ExpectedDevice { name: device.into(), kind, within, filter, state_topic });
+        }
+
+        if names.is_empty() {
+            self.warnings.push(format!(
+                "{place} matches nobody: the password files have no such user; correct the name, or write client \
+                 for a client ID"
+            ));
+        } else if self.names.len() == count_before {
+            self.warnings.push(format!(
+                "{place} matches nobody that an earlier rule has not, and the first rule counts; move it up"
+            ));
+        }
+    }
+
+    /// The state topic of a device, or why it gets none.
+    fn claim_topic(&mut self, template: &str, device: &str, limits: &BrokerConfig) -> Result<String, String> {
+        let topic =
+            fill_in_names(template, Some(device), device).ok_or("its name is no valid topic level")?;
+        if let Some(what) = state_topic_fault(&topic, limits) {
+            return Err(format!("the topic {what}"));
+        }
+        if !self.state_topics.insert(topic.clone()) {
+            return Err("another device has that topic".to_owned());
+        }
+        Ok(topic)
+    }
+}
+
+/// Whether a user of this name exists, as far as the gateway can tell. Tokens and certificates bring names that
+/// no file lists.
+fn may_log_in(user: &str, settings: &Settings, access: &Access) -> bool {
+    let has_password = access.policy.users.as_ref().is_some_and(|users| users.find(user).is_some());
+    has_password || !access.rules.lists_all_users || settings.access.jwt.is_some()
+}
+
+pub(crate) fn is_pattern(name: &str) -> bool {
+    name.contains('*')
+}
+
+/// What stands for a device's name in the topics of its rule.
+pub(crate) fn placeholder(kind: NameKind) -> &'static str {
+    match kind {
+        NameKind::User => "%u",
+        NameKind::Client => "%c",
+    }
+}
+
+/// Why the gateway cannot retain a state on this topic, as the end of a sentence about it.
+pub(crate) fn state_topic_fault(text: &str, limits: &BrokerConfig) -> Option<String> {
+    if let Err(error) = topic::check_name(text, limits) {
+        Some(error.to_string())
+    } else if text.starts_with('$') {
+        Some("is reserved, as all that start with $ are".to_owned())
+    } else if pack::is_unsafe(text) {
+        Some("has a control character".to_owned())
+    } else if limits.is_pack_topic(text) || limits.unpacker_rejects(text) {
+        Some("is reserved for packs and their receipts".to_owned())
+    } else {
+        None
+    }
+}
