@@ -1,18 +1,21 @@
 //! The table of all gateways for a person at a terminal, 80 columns wide.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_model::SharedSort;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::table::Heading::{self, Number, Text};
 use tidegate_model::text::wrap::{COLUMNS, wrapped};
-use tidegate_model::text::{counted, span, table};
+use tidegate_model::text::{counted, some_of, span, table};
 
 use super::table::{Gateway, GatewayState, Table};
 use crate::report::overview::FORECAST_DAYS_MAX;
 
 /// Gateways that are listed unless all are wanted.
 const LISTED_MAX: usize = 50;
+/// Kinds of notices that are counted by name.
+const NOTICE_KINDS_MAX: usize = 8;
 const HEAD: [Heading; 7] = [
     Text("GATEWAY"),
     Text("STATE"),
@@ -41,6 +44,7 @@ pub fn render(table: &Table, all: bool, now: u64) -> String {
     out.extend(gateways[..shown].iter().filter_map(|(name, gateway)| overdue(name, gateway)));
     out.extend(denials(&gateways));
     append_summary(&mut out, &gateways, shown, needs_attention);
+    out.extend(notices(&gateways[needs_attention..], all));
     if table.left_out() > 0 {
         out += "Some gateways are left out: there are more than this command can track.\n";
     }
@@ -128,6 +132,26 @@ fn append_summary(out: &mut String, gateways: &[(&str, &Gateway)], shown: usize,
     }
     out.push_str(&parts.join(" "));
     out.push('\n');
+}
+
+/// At how many of the `healthy` gateways each kind of notice stands, the most frequent first.
+fn notices(healthy: &[(&str, &Gateway)], are_listed: bool) -> Option<String> {
+    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+    for report in healthy.iter().filter_map(|(_, gateway)| gateway.report.as_ref()) {
+        for code in report.codes().collect::<BTreeSet<_>>() {
+            *counts.entry(code).or_default() += 1;
+        }
+    }
+    if counts.is_empty() {
+        return None;
+    }
+
+    let mut counts = Vec::from_iter(counts);
+    counts.shared_sort_by_key(|(_, count)| Reverse(*count));
+    let kind = |(code, count): &(&str, u64)| format!("{code} at {}", counted(*count, "gateway", "gateways"));
+    let kinds: Vec<String> = counts.iter().take(NOTICE_KINDS_MAX).map(kind).collect();
+    let advice = if are_listed { "" } else { " --all lists them." };
+    Some(wrapped(&format!("Notices: {}.{advice}", some_of(&kinds, counts.len() as u64)), 0))
 }
 
 /// The key by which 0.10.0 follows 0.9.0.
@@ -258,6 +282,22 @@ mod tests {
             table.receive(&format!("{name}/health"), &report.to_json(), NOW);
         }
         let text = render(&table, false, NOW);
-        assert!(text.contains(" ready ") && text.ends_with("reload_failed\n1 more is healthy.\n"), "{text}");
+        assert!(text.contains(" ready ") && text.contains("reload_failed\n1 more is healthy.\n"), "{text}");
+    }
+
+    #[test]
+    fn the_notices_of_healthy_gateways_are_counted_by_kind() {
+        let mut table = Table::default();
+        for (name, problems) in [("a", "silent:x silent:y"), ("b", "disk_wear silent:x"), ("c", "")] {
+            let problems = problems.split_whitespace().map(str::to_owned).collect();
+            table.receive(&format!("{name}/online"), b"1", NOW);
+            table.receive(
+                &format!("{name}/health"),
+                &Report { problems, ..Report::default() }.to_json(),
+                NOW,
+            );
+        }
+        let notices = "Notices: silent at 2 gateways and disk_wear at 1 gateway. --all lists them.";
+        assert_eq!(render(&table, false, NOW), format!("All 3 gateways are healthy.\n{notices}\n"));
     }
 }
