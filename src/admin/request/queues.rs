@@ -126,6 +126,9 @@ pub struct Peeked {
     pub topic: String,
     /// When the message was published, in milliseconds since 1970.
     pub published: u64,
+    /// Set if the clock was not set when the message came, so that `published` is not its true time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub time_unknown: bool,
     /// User properties, in order.
     pub properties: Vec<(String, String)>,
     /// Size of the payload in bytes.
@@ -248,6 +251,8 @@ pub struct Imported {
     pub topic: String,
     /// When the message was published, in milliseconds since 1970; `None`: now.
     pub published: Option<u64>,
+    /// Whether the message's true time is unknown, whatever `published` says.
+    pub time_unknown: bool,
     /// User properties, in order.
     pub properties: Vec<(String, String)>,
     /// The payload.

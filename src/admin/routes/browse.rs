@@ -121,6 +121,7 @@ fn message(one: &Peeked) -> Value {
     json!({
         "topic": one.topic,
         "at": one.published,
+        "time_unknown": one.time_unknown,
         "bytes": one.payload_bytes,
         "text": one.text,
         "properties": own,

@@ -55,6 +55,9 @@ pub fn line(message: &Peeked) -> String {
         "properties": message.properties,
         "payload_bytes": message.payload_bytes,
     });
+    if message.time_unknown {
+        line["time_unknown"] = true.into();
+    }
     match bytes.map(String::from_utf8) {
         Some(Ok(text)) => line["payload"] = text.into(),
         Some(Err(_)) => line["payload_base64"] = message.payload.clone().into(),
@@ -120,6 +123,8 @@ struct Line {
     topic: String,
     published: Option<u64>,
     #[serde(default)]
+    time_unknown: bool,
+    #[serde(default)]
     properties: Vec<(String, String)>,
     payload: Option<String>,
     payload_base64: Option<String>,
@@ -161,7 +166,13 @@ fn read(body: &str) -> Result<Vec<Imported>, ImportError> {
             (None, Some(text)) => STANDARD.decode(text)?,
             _ => return Err(LineError::NoPayload),
         };
-        Ok(Imported { topic: line.topic, published: line.published, properties: line.properties, payload })
+        Ok(Imported {
+            topic: line.topic,
+            published: line.published,
+            time_unknown: line.time_unknown,
+            properties: line.properties,
+            payload,
+        })
     };
     lines.map(|(number, line)| message(line).map_err(|error| ImportError(number, error))).collect()
 }

@@ -1,10 +1,10 @@
-//! What a message keeps of its gateway when it comes out of a pack.
+//! What a message keeps of its gateway when it comes out of a pack, or out of an export.
 
 use super::{Message, MessageId};
 use crate::text::url;
-use crate::time::Wall;
+use crate::time::{Calendar, Wall};
 
-/// The site, ID, time and priority that a message had in its pack.
+/// The site, ID, time and priority that a message had in its pack. An imported message has only the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Source {
     /// The length of the pack topic's parent, with which the message's topic begins.
@@ -46,7 +46,13 @@ impl Source {
 }
 
 impl Message {
-    /// The message's origin, if it was unpacked from a pack.
+    /// The date at which the message first reached a gateway; `None`: that gateway did not know the date.
+    #[inline]
+    pub fn received(&self, calendar: &Calendar, now: Wall) -> Option<Wall> {
+        self.source().map_or_else(|| calendar.true_date(self.published(), now), |source| source.time)
+    }
+
+    /// The message's origin, if it was unpacked from a pack, or imported.
     #[inline]
     pub fn source(&self) -> Option<&Source> {
         self.properties()?.source.as_deref()

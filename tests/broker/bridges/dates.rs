@@ -156,3 +156,33 @@ fn after_a_start_in_the_future_stomp_and_operators_have_the_true_dates() {
     );
     assert_between(&rfc3339(Wall(old.header("timestamp").parse().unwrap())), (from, until));
 }
+
+#[test]
+fn an_import_forwards_a_known_time_exactly_and_an_unknown_one_not_at_all() {
+    let mut old = GatewayOptions::new().standby().prepare();
+    old.start_with_date(-(true_millis() as i64 / 1000) + DAY_SECS);
+    let mut device = Login::fresh(Version::V5, "device").open(old.address()).unwrap();
+    device.publish(&Message::new("$queue/readings", "unknown", 1)).unwrap();
+    let export = old.run(&["queue", "export", "readings"]).output.replace("$queue/readings", "plant/a");
+    assert!(export.contains(r#""time_unknown":true"#), "{export}");
+
+    // A date that a Pi has saved looks like a true one.
+    let mut unknown: serde_json::Value = serde_json::from_str(&export).unwrap();
+    let earlier = true_millis() - 6 * 3_600_000;
+    unknown["published"] = earlier.into();
+    let known = serde_json::json!({ "topic": "plant/a", "payload": "known", "published": earlier });
+
+    let (_central, mut reader, uplink, mut gateway) = site(5, "time_property = \"time\"\n");
+    gateway.restart();
+    let file = gateway.folder().join("export");
+    std::fs::write(&file, format!("{unknown}\n{known}\n")).unwrap();
+    assert!(gateway.run(&["queue", "import", "$bridge/up", file.to_str().unwrap()]).status.success());
+    gateway.kill();
+    gateway.restart();
+    let again = gateway.run(&["queue", "export", "$bridge/up"]).output;
+    assert_eq!(again.lines().map(|line| line.contains("time_unknown")).collect::<Vec<_>>(), [true, false]);
+
+    uplink.restore();
+    let times = [(); 2].map(|()| property(&reader.message().unwrap(), "time").map(str::to_owned));
+    assert_eq!(times, [None, Some(rfc3339(Wall(earlier)))]);
+}

@@ -186,6 +186,7 @@
  * @typedef {object} QueuedMessage
  * @property {string} topic
  * @property {number} at
+ * @property {boolean} time_unknown
  * @property {number} bytes
  * @property {string | null} text
  * @property {string | null} origin

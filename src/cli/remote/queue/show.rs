@@ -73,7 +73,7 @@ pub(super) fn queues(lines: &[QueueLine], columns: usize) -> String {
 }
 
 fn message(message: &Peeked, payloads: Payloads) -> String {
-    let at = instant(message.published);
+    let at = if message.time_unknown { "time unknown".to_owned() } else { instant(message.published) };
     let size = bytes(message.payload_bytes);
     let text = message
         .text

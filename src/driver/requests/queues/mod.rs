@@ -17,7 +17,9 @@ use tidegate_broker::operate::OperateError;
 use tidegate_model::api::{Note, TransactOutcome};
 use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::queue_names::BridgeQueues;
+use tidegate_model::message::Source;
 use tidegate_model::refusals::text::plain;
+use tidegate_model::time::DATE_MIN;
 use tidegate_model::{Calendar, Message, MessageHead, Now, Properties, Qos, SharedSort, Wall, natural_order};
 use tokio::task::spawn_local;
 
@@ -211,22 +213,30 @@ fn transactions(broker: &Broker) -> Vec<TransactionLine> {
 
 fn imported(message: &Imported, calendar: &Calendar, now: Now) -> Message {
     let user = message.properties.iter().map(|(name, value)| (name.as_str().into(), value.as_str().into()));
-    let properties = Properties { user: user.collect(), ..Properties::default() };
+    let date = message.published.filter(|_| !message.time_unknown).map(Wall);
+    // This gateway's timeline cannot hold an unknown time, or a date at which the gateway was off.
+    let source = Source { time: date.filter(|date| *date >= DATE_MIN), ..Source::default() };
+    let has_own_time = date.is_some() || message.time_unknown;
+    let source = has_own_time.then(|| Box::new(source));
+
+    let properties = Properties { user: user.collect(), source, ..Properties::default() };
     let head = MessageHead {
         qos: Qos::AtLeastOnce,
-        published: message.published.map_or(now.wall, |date| calendar.instant(Wall(date))),
+        published: date.map_or(now.wall, |date| calendar.instant(date)),
         properties: Some(Box::new(properties)),
         ..MessageHead::default()
     };
     Message::new(&message.topic, &message.payload, head)
 }
 
-fn peeked(message: &Message, calendar: &Calendar) -> Peeked {
+fn peeked(message: &Message, calendar: &Calendar, now: Wall) -> Peeked {
+    let received = message.received(calendar, now);
     let properties = message.properties().map_or(&[][..], |properties| &properties.user);
     let text = std::str::from_utf8(message.payload()).ok();
     Peeked {
         topic: message.topic().to_owned(),
-        published: calendar.date(message.published()).0,
+        published: received.unwrap_or_else(|| calendar.date(message.published())).0,
+        time_unknown: received.is_none(),
         properties: properties.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         payload_bytes: message.payload().len() as u64,
         text: text.map(|text| text.chars().take(TEXT_CHARS_MAX).collect()),
