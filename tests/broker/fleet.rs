@@ -43,6 +43,7 @@ fn check_has_no_warning_for_a_site_of_the_manuals_loop_with_the_shared_files() {
         r#"priority = "high""#,
         r#"filter = "+/commands/#""#,
         r#"time_property = "time""#,
+        r#"id_property = "id""#,
         r#"bridge = "datacenter""#,
         r#"remote = "see""#,
         r#"on_denial = "retry""#,

@@ -38,7 +38,7 @@ impl Database {
         let script = include_str!("../../../../config/examples/packs/database.py")
             .replace("client.tls_set()", "")
             .replace("PACKS = \"", "PACKS = \"sites/")
-            .replace("\"broker.example.com\", 8883", &format!("'127.0.0.1', {}", self.broker.port()));
+            .replace("\"broker.example.com\", 8884", &format!("'127.0.0.1', {}", self.broker.port()));
         Process::start(&mut self.python(&script), &self.folder.path().join("log"))
     }
 
@@ -113,4 +113,26 @@ fn the_database_has_sites_without_packs_and_equal_readings_but_no_resent_value()
     publish(&packing, [Message::new("sensors/end", "end", 1)]);
     database.await_counts("sites/17/%", [42, 3, 42]);
     database.await_counts("sites/18/%", [41, 2, 0]);
+}
+
+#[test]
+fn the_script_stores_readings_while_a_reader_holds_the_database() {
+    let (Some(tools), Some(clients)) = (Tools::find(), Clients::find()) else { return };
+    let mosquitto = Upstream::start(&tools);
+    let database = Database::new(clients, mosquitto.address());
+    let _script = database.start_script();
+    let mut sensor = Login::fresh(Version::V5, "sensor").open(mosquitto.address()).unwrap();
+    sensor.publish(&Message::new("level", "1", 1)).unwrap();
+    database.await_counts("level", [1, 1, 0]);
+
+    let query = "import sqlite3, time\ndb = sqlite3.connect('messages.db')\ndb.execute('BEGIN')\n\
+                 print(db.execute('SELECT count(*) FROM messages').fetchall(), flush=True)\ntime.sleep(600)";
+    let log = database.folder.path().join("auditor");
+    let _auditor = Process::start(&mut database.python(query), &log);
+    eventually("the auditor's query", PATIENCE, || {
+        let printed = std::fs::read_to_string(&log).unwrap();
+        printed.contains("[(1,)]").then_some(()).ok_or(printed)
+    });
+    sensor.publish(&Message::new("level", "2", 1)).unwrap();
+    database.await_counts("level", [2, 2, 0]);
 }
