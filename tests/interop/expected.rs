@@ -201,8 +201,10 @@ fn a_message_over_stomp_counts() {
     let mut panel = login("panel").open(gateway.address()).unwrap();
     panel.subscribe("alive/#", 1).unwrap();
 
-    let mut freezer =
-        Stomp::with(gateway.stomp_address(), "accept-version:1.2\nlogin:freezer-1\npasscode:secret");
+    let mut freezer = Stomp::with(
+        gateway.stomp_address(),
+        "CONNECT\naccept-version:1.2\nhost:h\nlogin:freezer-1\npasscode:secret\n\n\0",
+    );
     freezer.send("SEND\ndestination:/topic/freezer-1/temp\n\n-18\0");
     let state = panel.message().unwrap();
     assert_eq!((state.topic.as_str(), state.text().as_str(), state.qos), ("alive/freezer-1", "1", 1));

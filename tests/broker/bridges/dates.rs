@@ -176,13 +176,13 @@ fn an_import_forwards_a_known_time_exactly_and_an_unknown_one_not_at_all() {
     gateway.restart();
     let file = gateway.folder().join("export");
     std::fs::write(&file, format!("{unknown}\n{known}\n")).unwrap();
-    assert!(gateway.run(&["queue", "import", "$bridge/up", file.to_str().unwrap()]).status.success());
+    assert!(gateway.run(&["queue", "import", "$bridge/central", file.to_str().unwrap()]).status.success());
     gateway.kill();
     gateway.restart();
-    let again = gateway.run(&["queue", "export", "$bridge/up"]).output;
+    let again = gateway.run(&["queue", "export", "$bridge/central"]).output;
     assert_eq!(again.lines().map(|line| line.contains("time_unknown")).collect::<Vec<_>>(), [true, false]);
 
-    uplink.restore();
+    uplink.mend();
     let times = [(); 2].map(|()| property(&reader.message().unwrap(), "time").map(str::to_owned));
     assert_eq!(times, [None, Some(rfc3339(Wall(earlier)))]);
 }

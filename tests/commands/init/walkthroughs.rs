@@ -21,8 +21,9 @@ const TUTORIAL: &str = "docs/tutorial.md";
 const METERED_SITE: &str = "docs/metered-site.md";
 const WORK_QUEUE: &str = "docs/work-queue.md";
 const MOVE: &str = "docs/move-from-mosquitto.md";
-/// The pages that begin without a gateway, and are run here.
-pub const PAGES: [&str; 4] = [TUTORIAL, METERED_SITE, WORK_QUEUE, MOVE];
+const RECORD: &str = "docs/complete-record.md";
+/// The pages that are run here.
+pub const PAGES: [&str; 5] = [TUTORIAL, METERED_SITE, WORK_QUEUE, MOVE, RECORD];
 
 /// The lines of Debian's `mosquitto.conf`.
 const MOSQUITTO_CONF: &str = "\
@@ -244,11 +245,15 @@ fn walk(steps: Vec<Step>, passwords: &[&str], python: &OsStr) -> Option<Walked> 
 
 /// Sets up both machines of the tutorial, and goes on with the steps of `text`.
 fn walk_on_the_tutorials_site(text: &str) {
+    walk(on_the_tutorials_site(text), &["wrong", "SITE_SECRET"], no_python());
+}
+
+fn on_the_tutorials_site(text: &str) -> Vec<Step> {
     let tutorial = page(TUTORIAL);
     let mut all = steps(tutorial.section("1. Set up the central broker"));
     all.extend(steps(tutorial.section("2. Set up the gateway")));
     all.extend(steps(text));
-    walk(all, &["wrong", "SITE_SECRET"], no_python());
+    all
 }
 
 /// For the pages that have no Python program.
@@ -296,6 +301,29 @@ fn a_work_queue_keeps_its_jobs_through_a_kill_and_a_crashed_worker() {
 #[test]
 fn a_move_from_mosquitto_brings_its_backlog_to_the_consumer() {
     walk(with_central_broker(MOVE), &[], no_python());
+}
+
+#[test]
+fn a_complete_record_has_the_alarm_and_the_reading_with_its_time_and_id() {
+    let Some(clients) = Clients::find() else { return };
+    let text = page(RECORD).text;
+    assert!(text.split_whitespace().count() <= 700);
+
+    // The page only says where the script comes from. Python stands in for `sqlite3`, and the wait lasts as long
+    // as this machine needs.
+    let copy = format!("cp '{}/config/examples/packs/database.py' .", env!("CARGO_MANIFEST_DIR"));
+    let wait = r#"sqlite3() {
+    python3 -c 'import sqlite3, sys
+for row in sqlite3.connect(sys.argv[3]).execute(sys.argv[4]):
+    print(*(it.decode() if isinstance(it, bytes) else it for it in row))' "$@"
+}
+until sqlite3 -separator ' ' messages.db 'SELECT topic FROM messages' 2>&1 | grep level; do sleep 0.1; done"#;
+    let text = text.replace("sudo apt install python3-paho-mqtt sqlite3", &copy).replace("sleep 5", wait);
+    let steps = on_the_tutorials_site(&text);
+    let Some(walked) = walk(steps, &["wrong", "SITE_SECRET"], &clients.python) else { return };
+
+    let rows = walked.printed_by("messages.db");
+    assert!(!rows.contains("None"), "{rows}");
 }
 
 #[test]
