@@ -141,8 +141,38 @@ fn max_queued_bytes_still_bounds_offline_and_stalled_subscribers() {
     }
 
     let in_flight_bytes = rig.limits.inflight_bytes_max.max(rig.limits.packet_bytes_max);
-    assert_eq!(rig.queue("offline").bytes, 0);
-    assert!(rig.queue("stalled").bytes <= BYTES_MAX as u64 + u64::from(in_flight_bytes));
+    assert_eq!(rig.queue("offline").messages, 1, "Mosquitto queues the message that crosses the limit");
+    let payloads_before_last = (rig.queue("stalled").messages - 1) * file().len() as u64;
+    assert!(payloads_before_last < BYTES_MAX as u64 + u64::from(in_flight_bytes));
+}
+
+/// How many of 3,000 messages with `payload` an offline client's queue keeps on a mosquitto.conf.
+fn kept_offline(bytes_max: u64, queued_messages_max: Option<u64>, payload: &str) -> u64 {
+    let mut limits = BrokerConfig { mosquitto_queued_messages_max: queued_messages_max, ..mosquitto_conf() };
+    limits.queue.bytes_max = Some(bytes_max);
+    let mut rig = Rig::with(limits);
+    let topic = "t".repeat(200);
+    let (recorder, _) = rig.durable("recorder");
+    rig.subscribe(recorder, &topic, Qos::AtLeastOnce);
+    rig.lose(recorder);
+
+    let sensor = rig.transient("sensor");
+    for _ in 0..3000 {
+        rig.publish(sensor, &topic, payload, Qos::AtLeastOnce, 1);
+        rig.heard(sensor);
+    }
+    rig.queue("recorder").messages
+}
+
+#[test]
+fn max_queued_bytes_keeps_as_many_short_readings_as_mosquitto() {
+    assert!((1000..1500).contains(&kept_offline(10_000, Some(1000), "21.50")));
+    assert!(kept_offline(10_000, None, "21.50") >= 2000);
+}
+
+#[test]
+fn max_queued_bytes_keeps_the_message_that_crosses_the_limit() {
+    assert_eq!(kept_offline(10_000, Some(1000), &"x".repeat(3000)), 4);
 }
 
 #[test]

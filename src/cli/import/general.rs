@@ -120,6 +120,7 @@ impl<'a> General<'a> {
         let bytes = self.integer("max_queued_bytes", 0..=1 << 50);
         let mut is_bounded = false;
         if let Some((line, count)) = messages {
+            self.draft.process.queued_messages_max = Some(count);
             if count > 0 {
                 is_bounded = true;
                 // Mosquitto's limit leaves out the messages in flight, and tidegate's includes them.

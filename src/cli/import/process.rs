@@ -23,6 +23,8 @@ pub struct Process {
     pub has_debian_location: bool,
     /// Whether the mosquitto.conf opens no listener, so that only this machine can connect.
     pub is_local_only: bool,
+    /// The value of `max_queued_messages`, if it is given.
+    pub queued_messages_max: Option<u64>,
 }
 
 /// Imports `user`, `pid_file` and `log_dest`. The user and the files apply only to a gateway that runs
