@@ -154,6 +154,16 @@ fn a_refusal_for_a_limit_names_the_key_however_long_the_topic_is() {
 }
 
 #[test]
+fn a_message_for_one_queue_too_many_gets_the_advice_for_that_limit() {
+    let gateway = Gateway::with(&["limits.named_queues_max=1"]);
+    let mut server = Login::fresh(Version::V5, "server").open(gateway.address()).unwrap();
+    let codes = ["$queue/a", "$queue/b"].map(|topic| server.publish(&Message::new(topic, "x", 1)).unwrap());
+    assert_eq!(codes, [0, 0x97]);
+    let line = gateway.await_line(&["limits.named_queues_max", "tidegate queue list"]);
+    assert!(!line.contains("messages_max"), "{line}");
+}
+
+#[test]
 fn a_device_that_repeats_an_old_password_does_not_lock_out_its_address() {
     let gateway = Place::new().users_stored_with(&["ann", "bob"], &[]).failures_per_minute(2).start();
     let answer = |user: &str, password: &str| {

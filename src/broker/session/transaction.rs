@@ -10,6 +10,8 @@ use tidegate_model::{ConnId, DeliveryId, Message, MessageHead, PublishOutcome, Q
 use super::Session;
 use super::prepared_rows::spill_row;
 use crate::queue::QueueRef;
+use crate::queue::group::table::Groups;
+use crate::queue::group::unused::QueueHolds;
 
 /// A session's open transactions.
 pub(crate) type Transactions = BTreeMap<TransactionId, Transaction>;
@@ -95,6 +97,8 @@ pub struct Transaction {
     pub(crate) spill: Option<Box<Spill>>,
     /// Why an action was refused. The transaction can then never be committed, since it would be incomplete.
     pub(crate) refused: Option<TransactOutcome>,
+    /// The named queues that the messages are for, as far as they existed when those were sent.
+    pub(crate) holds: QueueHolds,
 }
 
 impl Transaction {
@@ -169,9 +173,21 @@ impl Spill {
 
     /// Whether all topics of the spill are known, and `rights` allow publishing to each.
     pub(crate) fn is_allowed(&self, rights: &Rights) -> bool {
-        let mut topics =
-            self.topics.iter().map(Message::topic).chain(self.further_topics.iter().map(|topic| &**topic));
-        !self.has_unknown_topics && topics.all(|topic| rights.write(topic).allowed)
+        !self.has_unknown_topics && self.known_topics().all(|topic| rights.write(topic).allowed)
+    }
+
+    /// Adds to `holds` the named queues that the spill may have messages for.
+    pub(crate) fn hold_queues(&self, groups: &Groups, holds: &mut QueueHolds) {
+        if self.has_unknown_topics {
+            groups.hold_all(holds);
+        }
+        for topic in self.known_topics() {
+            groups.hold(topic, holds);
+        }
+    }
+
+    fn known_topics(&self) -> impl Iterator<Item = &str> {
+        self.topics.iter().map(Message::topic).chain(self.further_topics.iter().map(|topic| &**topic))
     }
 
     /// Encodes the spill as a part of a prepared transaction. Older releases stopped at

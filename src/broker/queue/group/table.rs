@@ -9,9 +9,11 @@ use tidegate_model::api::table::Table;
 use tidegate_model::memory::{Charge, Pool, heap_bytes};
 use tidegate_model::storage::Space;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
+use tidegate_model::topic;
 use tidegate_model::{BrokerConfig, GroupKey, Qos, QueueId, QueueKey, Seq, SessionKey, SubscribeOptions};
 
 use super::named::AUTO_DELETE_KEY;
+use super::unused::{HoldCount, QueueHolds, UseOrder};
 use super::{Group, Member};
 use crate::journal::{Journal, Moment};
 use crate::queue::Queue;
@@ -33,6 +35,9 @@ pub(crate) struct Groups {
     /// `auto-delete` queues whose last consumer has gone. One stays here while a session or a prepared
     /// transaction holds a message of it.
     unused: BTreeSet<GroupKey>,
+    use_order: UseOrder,
+    /// The holds on all named queues at once.
+    holds_on_all: HoldCount,
 }
 
 /// Memory of a shared subscription or a named queue without members and messages, in the broker and in the
@@ -57,6 +62,8 @@ impl Groups {
             charge: pool.charge(),
             named_at: Moment::PAST,
             unused: BTreeSet::new(),
+            use_order: UseOrder::default(),
+            holds_on_all: HoldCount::default(),
         }
     }
 
@@ -79,7 +86,9 @@ impl Groups {
     ) -> GroupKey {
         group.put_named_row(journal);
         self.named_at = journal.moment();
-        self.insert(group, router)
+        let key = self.insert(group, router);
+        self.note_use(key);
+        key
     }
 
     /// For a session's in-memory queue, which nobody may find by name.
@@ -124,6 +133,7 @@ impl Groups {
         consumer: Option<ConsumerId>,
         sessions: &mut Sessions,
     ) -> bool {
+        self.note_use(key);
         let group = &mut self.table[key];
         group.leave(session, consumer);
         if !group.has_member(session) {
@@ -142,6 +152,44 @@ impl Groups {
         let idle = self.unused.iter().copied().filter(is_idle).collect();
         self.unused.retain(|key| !is_idle(key));
         idle
+    }
+
+    /// Makes a named queue the last one that is deleted as [unused](super::unused).
+    #[inline]
+    pub(crate) fn note_use(&mut self, key: GroupKey) {
+        if let Some(named) = &mut self.table[key].named {
+            named.last_use = self.use_order.next_use();
+        }
+    }
+
+    /// Adds to `holds` the named queue with this `topic`, if there is one.
+    pub(crate) fn hold(&self, topic: &str, holds: &mut QueueHolds) {
+        if topic::is_queue(topic)
+            && let Some(key) = self.by_name.get(topic)
+            && let Some(named) = &self.table[*key].named
+        {
+            holds.queues.push(named.holds.clone());
+        }
+    }
+
+    /// Adds to `holds` every named queue, also those that are created later.
+    pub(crate) fn hold_all(&self, holds: &mut QueueHolds) {
+        holds.all = Some(self.holds_on_all.clone());
+    }
+
+    /// The [dispensable](super::unused) named queue that has been unused for longest. The caller deletes it.
+    pub(crate) fn take_dispensable(&mut self, queues: &Queues, limits: &BrokerConfig) -> Option<GroupKey> {
+        if self.holds_on_all.is_held() {
+            return None;
+        }
+        let last_use = |key| self.table.get(key)?.last_use_if_dispensable(queues, limits);
+        self.use_order.take_oldest(self.table.iter().map(|(key, _)| key), last_use)
+    }
+
+    /// Whether [`take_dispensable`](Self::take_dispensable) would find a queue.
+    pub(crate) fn has_dispensable(&self, queues: &Queues, limits: &BrokerConfig) -> bool {
+        let is_dispensable = |group: &Group| group.last_use_if_dispensable(queues, limits).is_some();
+        !self.holds_on_all.is_held() && self.table.iter().any(|(_, group)| is_dispensable(group))
     }
 
     /// Frees the room of an ended delivery in its consumer's window.

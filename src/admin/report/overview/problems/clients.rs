@@ -119,7 +119,7 @@ impl<'a> Rejection<'a> {
             TopicRefused | FilterRefused | WillRefused => ("protocol", false),
             PublishDenied | SubscribeDenied | ReadDenied | WillDenied => ("not_allowed", false),
             Full | Busy => ("too_many", !is_here),
-            RetainedFull => ("too_many", false),
+            RetainedFull | TooManyQueues => ("too_many", false),
             Stalled => ("client_stalled", false),
             _ => return None,
         };
