@@ -1,5 +1,6 @@
 //! What programs for RabbitMQ and ActiveMQ send.
 
+use crate::harness::GatewayOptions;
 use crate::stomp::client::{Stomp, assert_has};
 use crate::stomp::{gateway, stomp};
 
@@ -90,4 +91,36 @@ fn a_worker_that_acknowledges_under_ack_auto_keeps_its_connection_and_is_logged_
     worker.disconnect();
     gateway.stop();
     assert_eq!(gateway.log().matches("ack:auto").count(), 1);
+}
+
+#[test]
+fn a_name_that_only_activemq_would_fill_gets_an_error_with_what_to_use_instead() {
+    let gateway = gateway();
+    for (name, instead) in [
+        ("jobs?consumer.exclusive=true", "plain name"),
+        ("jobs?consumer.prefetchSize=1", "plain name"),
+        ("Consumer.billing.VirtualTopic.orders", "[[queue_def]]"),
+    ] {
+        let mut worker = Stomp::open(stomp(&gateway));
+        worker.send(format!("SUBSCRIBE\nid:w\ndestination:/queue/{name}\n\n\0"));
+        assert!(worker.error().header("message").contains(instead), "{name}");
+        gateway.await_line(&["is disconnected", instead]);
+
+        Stomp::open(stomp(&gateway)).put(name, "meant literally");
+        let mut worker = Stomp::open(stomp(&gateway));
+        worker.subscribe("w", name, "auto");
+        assert_eq!(worker.message().text(), "meant literally");
+    }
+}
+
+#[test]
+fn a_declared_queue_stands_in_for_a_virtual_topic() {
+    let config = "[[queue_def]]\nname = 'Consumer.billing.VirtualTopic.orders'\nbind = ['VirtualTopic.orders']\n\
+                  [[queue_def]]\nname = 'jobs?consumer.exclusive=true'\n";
+    let gateway = GatewayOptions::new().config(config).start();
+    let mut client = Stomp::open(stomp(&gateway));
+    client.subscribe("j", "jobs?consumer.exclusive=true", "auto");
+    client.subscribe("w", "Consumer.billing.VirtualTopic.orders", "auto");
+    client.send("SEND\ndestination:/topic/VirtualTopic.orders\n\norder\0");
+    assert_eq!(client.message().text(), "order");
 }

@@ -50,6 +50,9 @@ pub(crate) fn consuming(session: &Session, queue: &str, outcome: ConsumeOutcome)
     match outcome {
         ConsumeOutcome::Started => subscription(session, queue, None, "begins"),
         ConsumeOutcome::AlreadyThere => subscription(session, queue, None, "is rejected: its ID is in use"),
+        ConsumeOutcome::ActiveMqName(_) => {
+            subscription(session, queue, None, "is rejected: its name is one for ActiveMQ")
+        }
         ConsumeOutcome::NameInvalid => subscribed(session, queue, SubscribeOutcome::FilterInvalid),
         ConsumeOutcome::QuotaExceeded => subscribed(session, queue, SubscribeOutcome::QuotaExceeded),
         ConsumeOutcome::NotAuthorized => subscribed(session, queue, SubscribeOutcome::NotAuthorized),

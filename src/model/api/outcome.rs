@@ -50,6 +50,41 @@ pub enum ConsumeOutcome {
     QuotaExceeded,
     /// Refused by the ACL.
     NotAuthorized,
+    /// The queue would stay empty, because its name means something else to programs for ActiveMQ.
+    ActiveMqName(ActiveMqName),
+}
+
+/// A name by which a consumer at ActiveMQ gets the messages that were sent to another name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ActiveMqName {
+    /// Destination options, as in `jobs?consumer.exclusive=true`.
+    Options,
+    /// A consumer's queue of a virtual topic, as in `Consumer.billing.VirtualTopic.orders`.
+    VirtualTopic,
+}
+
+impl ActiveMqName {
+    /// What the name of a queue means to ActiveMQ. `None`: the same as here.
+    pub fn of(name: &str) -> Option<Self> {
+        if name.contains("?consumer.") {
+            return Some(Self::Options);
+        }
+        name.strip_prefix("Consumer.")?.contains(".VirtualTopic.").then_some(Self::VirtualTopic)
+    }
+
+    /// The rejection of a subscription to such a name, with what to use instead.
+    pub fn rejection(self) -> &'static str {
+        match self {
+            Self::Options => {
+                "the subscription is rejected: options behind the name of a queue are not read; subscribe to \
+                 the plain name, and use headers such as exclusive, prefetch-count and consumer-priority"
+            }
+            Self::VirtualTopic => {
+                "the subscription is rejected: there are no virtual topics; declare this queue in a \
+                 [[queue_def]], and name the topic in its key bind"
+            }
+        }
+    }
 }
 
 /// The outcome of a transaction command.
