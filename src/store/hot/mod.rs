@@ -19,7 +19,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{Op, RecoveredQueue, Row, Space, Target};
-use tidegate_model::{Message, QueueId, Seq, Wall};
+use tidegate_model::{Message, QueueId, Seq, SharedSort, Wall};
 
 use crate::error::StoreError;
 use crate::wal::Point;
@@ -343,6 +343,10 @@ impl Hot {
         let worth = packing.map(|_| (self.runs_max / RUNS_WORTH_PART).max(1));
         if let Some(worth) = worth {
             self.touch_sparse(worth);
+        } else {
+            // In the order of the keys each page is written once. In another one the small cache writes a page
+            // for nearly every queue.
+            self.dirty.shared_sort();
         }
         let dirty = std::mem::take(&mut self.dirty);
         let queues = dirty.into_iter().filter_map(|id| {
