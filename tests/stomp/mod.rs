@@ -26,6 +26,7 @@ mod sending;
 mod stale_acks;
 mod subscribing;
 mod throttling;
+mod topic_selectors;
 mod transactions;
 mod versions;
 mod with_mqtt;

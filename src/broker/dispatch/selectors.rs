@@ -1,7 +1,8 @@
-//! Selectors of sessions: a durable subscription does not store what its client does not want.
+//! Selectors of sessions: what a STOMP client does not want is not queued for it. A durable subscription is a
+//! session of its own. That of a connection has a selector while all its topic subscriptions have the same.
 //!
-//! The selector of the last SUBSCRIBE applies until the next one, also while the client is offline. What is
-//! stored already stays, and is compared with the current selector at its delivery. The selector is a row of
+//! A selector applies until the next one, also while the client is offline. What is stored already stays, and
+//! is compared with the current selector at its delivery. That of a durable subscription is a row of
 //! [`Space::Broker`], which older programs leave alone: they store everything. Bound: selectors count as
 //! memory of subscriptions; where there is none left, everything is stored.
 

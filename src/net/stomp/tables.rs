@@ -26,6 +26,8 @@ pub(super) struct Tables {
     pub(super) branches: BTreeMap<u32, ConnId>,
     /// The memory of unacknowledged messages, while the broker's window does not count all of them.
     pub(super) unacknowledged: Option<Charge>,
+    /// Whether the broker was given a selector for the connection's own session.
+    pub(super) has_session_selector: bool,
 }
 
 impl Tables {
@@ -39,6 +41,7 @@ impl Tables {
             commands: VecDeque::new(),
             branches: BTreeMap::new(),
             unacknowledged: None,
+            has_session_selector: false,
         }
     }
 }
