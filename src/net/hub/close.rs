@@ -78,6 +78,13 @@ impl Hub {
         true
     }
 
+    /// The oldest connection that counts towards `limit` although another one has taken its session. After a
+    /// network failure its peer is gone and never closes it, so the driver does that when it needs the place.
+    pub fn oldest_replaced(&self, limit: ConnectionLimit) -> Option<ConnId> {
+        let is_counted = |id: &ConnId| self.slots.origin(*id).is_some_and(|origin| limit.counts(origin));
+        self.replaced.iter().copied().find(is_counted)
+    }
+
     /// Chooses a connection to close for a new one at `limit`, and records the rejection. The driver closes
     /// it at once. Returns `None` if every connection that counts towards the limit has logged in, or is
     /// having its credentials checked.
@@ -182,6 +189,7 @@ impl Hub {
         self.end_branches(key, now);
         self.discard_input(key, now);
         self.newcomers.remove(id);
+        self.replaced.remove(&id);
         self.logins.forget(id);
         self.was_read(id);
         self.outboxes.remove(&mut self.slots[key]);

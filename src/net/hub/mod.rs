@@ -50,6 +50,8 @@ pub use senders::MessageRates;
 pub use tests::stomp_machine::{fuzz as fuzz_stomp, fuzz_bytes as fuzz_stomp_bytes};
 pub use waits::WaitsFor;
 
+use std::collections::BTreeSet;
+
 use tidegate_broker::{Broker, Effect};
 use tidegate_model::refusals::{Cause, Refusals, Who};
 use tidegate_model::storage::Batch;
@@ -81,6 +83,8 @@ pub struct Hub {
     stomp: net_stomp::SharedSettings,
     slots: Connections,
     newcomers: Newcomers,
+    /// The connections whose session another one has taken, until their sockets are closed.
+    replaced: BTreeSet<ConnId>,
     logins: Logins,
     buffers: ReadBuffers,
     read_order: ReadOrder,
@@ -113,6 +117,7 @@ impl Hub {
             stomp: net_stomp::SharedSettings::new(&limits),
             slots: Connections::default(),
             newcomers: Newcomers::default(),
+            replaced: BTreeSet::new(),
             logins: Logins::new(&limits),
             buffers: ReadBuffers::new(limits.read_buffers_bytes_max, crate::stomp::frame_bytes_max(&limits)),
             read_order: ReadOrder::new(limits.read_buffers_bytes_max),

@@ -104,3 +104,29 @@ fn why_names_the_key_when_a_login_comes_too_late() {
     let why = gateway.run(&["why"]).output;
     assert!(why.contains("limits.login_timeout"), "{why}");
 }
+
+#[test]
+fn at_each_limit_a_connection_that_has_lost_its_session_gives_way() {
+    for (lines, setting) in [
+        ("", "limits.connections_max=6"),
+        ("connections_max = 6", "limits.connections_max=100"),
+        ("", "limits.connections_per_address_max=6"),
+    ] {
+        let port = free_port();
+        let gateway = with_listener(&format!("mqtt://127.0.0.1:{port}"), lines, setting);
+        gateway.await_status("no connection", |status| (status["traffic"]["connections"] == 0).then_some(()));
+        let mut modem = connect_from(2, port);
+        // The earlier connections stay open and silent, as after a restart of the access point.
+        let mut streams = Vec::new();
+        for device in (0..4).cycle().take(20) {
+            streams.push(connect_from(2, port));
+            log_in(streams.last_mut().unwrap(), &format!("device-{device}"));
+        }
+
+        log_in(&mut modem, "modem");
+        for latest in &mut streams[16..] {
+            latest.write_all(&[0xc0, 0]).unwrap();
+            latest.read_exact(&mut [0; 2]).unwrap();
+        }
+    }
+}
