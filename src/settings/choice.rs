@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::{Serialize, Serializer};
 use tidegate_bridge::config::OnDenial;
+use tidegate_files::tls_version::TlsVersion;
 use tidegate_model::Overflow;
 
 use crate::keys::nearest;
@@ -79,6 +80,7 @@ macro_rules! choices {
 choices! {
     ClientCertificate { None "none", Optional "optional", Required "required" }
     CertificateUser { CommonName "cn", Subject "subject", AlternativeName "san" }
+    TlsVersion { V12 "1.2", V13 "1.3" }
     Overflow { Reject "reject", Block "block", DropHead "drop-head", DropTail "drop-tail" }
     OnDenial { DeadLetter "dead-letter", Retry "retry" }
     RawSafety { Sync "sync", Group "group", Relaxed "relaxed", Memory "memory" }

@@ -38,7 +38,7 @@ pub use ledger::{Ledger, Taken};
 pub use login::{Login, Will};
 pub use packet::{Connack, Message, Packet};
 pub use pages::{Page, central_mosquitto_lines, diff_lines, manual_block, moved, pages, words, written};
-pub use pki::Ca;
+pub use pki::{Ca, shakes_hands};
 pub use ports::free_port;
 pub use proxy::{Proxy, Witness};
 pub use tidegate_model::Random;

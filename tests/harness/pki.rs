@@ -1,5 +1,6 @@
 //! A CA of our own, and certificates that it signs, in files.
 
+use std::net::TcpListener;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,9 +11,11 @@ use rcgen::{
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, RootCertStore, ServerConfig, ServerConnection, SupportedProtocolVersion};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
+
+use super::{PATIENCE, eventually};
 
 /// A CA.
 pub struct Ca {
@@ -93,12 +96,21 @@ impl Ca {
 
     /// A client that trusts this CA alone, and shows a certificate if it is given one.
     pub fn client(&self, own: Option<&(PathBuf, PathBuf)>) -> Arc<ClientConfig> {
+        self.client_of(rustls::DEFAULT_VERSIONS, own)
+    }
+
+    /// The same, with only these versions of TLS.
+    pub fn client_of(
+        &self,
+        versions: &[&'static SupportedProtocolVersion],
+        own: Option<&(PathBuf, PathBuf)>,
+    ) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         let own_root = CertificateDer::from_pem_slice(self.pem.as_bytes()).expect("a certificate");
         roots.add(own_root).expect("a certificate");
         let provider = tidegate_files::certificates::crypto_provider();
         let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(versions)
             .expect("versions")
             .with_root_certificates(roots);
         Arc::new(match own {
@@ -111,6 +123,29 @@ impl Ca {
             }
         })
     }
+}
+
+/// Plays a server with the certificate `own` and only this `version` of TLS. Returns whether the next client of
+/// `listener` completes its handshake.
+pub fn shakes_hands(
+    listener: &TcpListener,
+    own: &(PathBuf, PathBuf),
+    version: &'static SupportedProtocolVersion,
+) -> bool {
+    let chain = vec![CertificateDer::from_pem_file(&own.0).expect("a certificate")];
+    let key = PrivateKeyDer::from_pem_file(&own.1).expect("a key");
+    let config = ServerConfig::builder_with_provider(tidegate_files::certificates::crypto_provider())
+        .with_protocol_versions(&[version])
+        .expect("versions")
+        .with_no_client_auth()
+        .with_single_cert(chain, key)
+        .expect("a pair");
+
+    listener.set_nonblocking(true).expect("sockets can be made to not block");
+    let (mut socket, _) =
+        eventually("a TLS client", PATIENCE, || listener.accept().map_err(|error| error.to_string()));
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    ServerConnection::new(Arc::new(config)).expect("a connection").complete_io(&mut socket).is_ok()
 }
 
 /// Writes a file that is whole at every moment.

@@ -162,15 +162,7 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
     general("websockets_log_level", Same("WebSockets are logged like everything else")),
     security("acl_file", Depends),
     security("allow_anonymous", Depends),
-    security(
-        "allow_zero_length_clientid",
-        Bool(
-            true,
-            Lost,
-            "clients without a client ID are always assigned one; remove the line to accept that",
-        ),
-    ),
-    security("auth_opt_*", Same(PLUGIN)),
+    security("allow_zero_length_clientid", Depends),
     security(
         "auth_plugin_deny_special_chars",
         Bool(true, Differs, "names with + # or / never widen a rule, whatever this says"),
@@ -225,17 +217,7 @@ pub(crate) static OPTIONS: &[MosquittoOption] = &[
     listener("tls_version", Depends),
     listener("use_identity_as_username", Depends),
     listener("use_subject_as_username", Depends),
-    listener(
-        "use_username_as_clientid",
-        Bool(
-            false,
-            Lost,
-            "clients choose their own client IDs; write %u for %c in the ACL, put \
-             access.sessions = \"of-user\" into conf.d/sessions.toml, and remove the line. Each client must \
-             then use its user name as its client ID, or it gets a new session. Devices that share a client ID \
-             cannot move to tidegate",
-        ),
-    ),
+    listener("use_username_as_clientid", Depends),
     listener(
         "websockets_origin",
         Always(

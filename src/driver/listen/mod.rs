@@ -110,13 +110,14 @@ pub fn bind(listener: &Listener) -> Result<Option<Bound>, ListenError> {
 }
 
 fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<Bound>> {
-    let first = match listen_on(addr, listener.ipv6_only) {
+    let only_v6 = (listener.ipv6_only || listener.dual_stack).then_some(listener.ipv6_only);
+    let first = match listen_on(addr, only_v6) {
         Ok(first) => first,
         Err(error) => {
             let fallback = WithoutIpv6::after(&error, addr, listener.ipv6_only).ok_or(error)?;
             warn!(url = listener.url, "{fallback}");
             let WithoutIpv6::Ipv4(addr) = fallback else { return Ok(None) };
-            listen_on(addr, false)?
+            listen_on(addr, None)?
         }
     };
     let address = first.local_addr()?;
@@ -128,7 +129,7 @@ fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<Bound>> 
         return Ok(Some(Bound::Tcp(first)));
     }
     let second = SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
-    match open(second, false, false) {
+    match open(second, None, false) {
         Ok(second) => Ok(Some(Bound::Pair(first, second))),
         Err(error) => {
             if Errno::from_io_error(&error) == Some(Errno::ADDRINUSE) {
@@ -142,10 +143,10 @@ fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<Bound>> 
     }
 }
 
-fn listen_on(addr: SocketAddr, ipv6_only: bool) -> io::Result<std::net::TcpListener> {
-    match open(addr, ipv6_only, false) {
+fn listen_on(addr: SocketAddr, only_v6: Option<bool>) -> io::Result<std::net::TcpListener> {
+    match open(addr, only_v6, false) {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::ADDRNOTAVAIL) => {
-            let opened = open(addr, ipv6_only, true)?;
+            let opened = open(addr, only_v6, true)?;
             warn!(
                 "this machine does not have the address {} yet: its listener starts when the address appears, the others are serving",
                 addr.ip()
@@ -156,8 +157,9 @@ fn listen_on(addr: SocketAddr, ipv6_only: bool) -> io::Result<std::net::TcpListe
     }
 }
 
-/// A listening socket. With `is_awaited` the address may come later.
-fn open(addr: SocketAddr, ipv6_only: bool, is_awaited: bool) -> io::Result<std::net::TcpListener> {
+/// A listening socket. Without `only_v6` the kernel's `net.ipv6.bindv6only` applies. With `is_awaited` the address
+/// may come later.
+fn open(addr: SocketAddr, only_v6: Option<bool>, is_awaited: bool) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(socket2::Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
@@ -166,8 +168,8 @@ fn open(addr: SocketAddr, ipv6_only: bool, is_awaited: bool) -> io::Result<std::
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE).with_interval(TCP_KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive)?;
-    if ipv6_only {
-        socket.set_only_v6(true)?;
+    if let Some(only_v6) = only_v6 {
+        socket.set_only_v6(only_v6)?;
     }
     match addr {
         SocketAddr::V4(_) if is_awaited => socket.set_freebind_v4(true)?,
@@ -382,7 +384,7 @@ mod tests {
     fn localhost_is_both_of_its_addresses() {
         let mut both = listener("127.0.0.1:0");
         both.both_loopbacks = true;
-        let has_ipv6 = open((Ipv6Addr::LOCALHOST, 0).into(), false, false).is_ok();
+        let has_ipv6 = open((Ipv6Addr::LOCALHOST, 0).into(), None, false).is_ok();
         match bind(&both).unwrap().unwrap() {
             Bound::Pair(first, second) => {
                 let first = first.local_addr().unwrap();
@@ -404,7 +406,7 @@ mod tests {
 
     #[test]
     fn an_accepted_connection_sends_at_once_and_probes_a_silent_peer() {
-        let listening = open(([127, 0, 0, 1], 0).into(), false, false).unwrap();
+        let listening = open(([127, 0, 0, 1], 0).into(), None, false).unwrap();
         listening.set_nonblocking(false).unwrap();
         let _client = std::net::TcpStream::connect(listening.local_addr().unwrap()).unwrap();
         let accepted = Socket::from(listening.accept().unwrap().0);
@@ -415,7 +417,7 @@ mod tests {
 
     #[test]
     fn the_remedy_fits_the_error() {
-        let taken = open(([127, 0, 0, 1], 0).into(), false, false).unwrap();
+        let taken = open(([127, 0, 0, 1], 0).into(), None, false).unwrap();
         let said = bind(&listener(&taken.local_addr().unwrap().to_string())).unwrap_err().to_string();
         assert!(said.contains("another program listens there (ss -ltnp"), "{said}");
     }

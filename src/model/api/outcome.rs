@@ -112,6 +112,10 @@ pub enum TransactOutcome {
 pub enum Refusal {
     /// The client identifier is too long.
     ClientIdInvalid,
+    /// The client identifier is empty, and the listener requires one.
+    ClientIdMissing,
+    /// The listener does not accept this version of the protocol.
+    Version,
     /// A limit is reached, or the store is full.
     QuotaExceeded,
     /// The will's topic is invalid.

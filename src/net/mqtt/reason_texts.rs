@@ -55,6 +55,10 @@ pub(super) fn refusal(refusal: Refusal, v5: bool) -> (ReasonCode, &'static str) 
         Refusal::ClientIdInvalid => {
             (ReasonCode::ClientIdentifierNotValid, "the client identifier is not valid")
         }
+        // These are Mosquitto's codes.
+        Refusal::ClientIdMissing if v5 => (ReasonCode::UnspecifiedError, "a client identifier is required"),
+        Refusal::ClientIdMissing => (ReasonCode::ClientIdentifierNotValid, ""),
+        Refusal::Version => (ReasonCode::UnsupportedProtocolVersion, "this version of MQTT is not accepted"),
         Refusal::QuotaExceeded => (ReasonCode::QuotaExceeded, "there is no room for another session"),
         Refusal::WillInvalid => {
             (ReasonCode::TopicNameInvalid, "clients cannot publish to the topic of the will")

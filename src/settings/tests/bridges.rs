@@ -200,7 +200,7 @@ fn a_bridge_that_cannot_work_is_refused_at_its_line() {
         ),
         (
             format!("{BRIDGE}ca_file = 'ca.pem'\n{OUT}"),
-            "t.toml:1: bridge[0]: ca_file, cert_file, key_file: no address uses TLS: write mqtts:// in `url`",
+            "t.toml:1: bridge[0]: ca_file, cert_file, key_file, tls_version_min: no address uses TLS: write mqtts:// in `url`",
         ),
         (
             format!("{BRIDGE}protocol = 4\npassword = 'x'\n{OUT}"),

@@ -160,3 +160,19 @@ fn an_acl_without_rules_gets_a_warning_if_a_listener_admits_clients_without_a_to
         assert!(warnings.iter().all(|warning| warning.contains("only a token with its own ACL")));
     }
 }
+
+#[test]
+fn a_restriction_that_could_have_no_effect_or_admit_nobody_is_refused() {
+    for (url, line, why) in [
+        ("mqtt://127.0.0.1", "tls_version_min = '1.3'", "is for TLS"),
+        ("mqtts://127.0.0.1", "tls_version_min = '1.1'", "expected \"1.2\" or \"1.3\""),
+        ("mqtt://127.0.0.1", "mqtt_versions = []", "one or more of 3"),
+        ("mqtt://127.0.0.1", "mqtt_versions = [4, 6]", "one or more of 3"),
+        ("stomp://127.0.0.1", "require_client_id = true", "is for MQTT"),
+        ("mqtt://127.0.0.1", "user_as_client_id = true", "rejects all clients"),
+        ("mqtt://[::1]", "dual_stack = true", "is for the address [::]"),
+    ] {
+        let said = Case::new(&format!("[[listener]]\nurl = '{url}'\n{line}\n")).complaint();
+        assert!(said.contains(why), "{line}: {said}");
+    }
+}

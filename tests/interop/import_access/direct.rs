@@ -114,11 +114,6 @@ fn a_file_that_would_lose_a_listener_a_bridge_or_a_protection_is_refused_at_its_
         ("mount_point a/\n", "mosquitto.conf:3: mount_point: "),
         ("per_listener_settings true\n", "mosquitto.conf:3: per_listener_settings: move it"),
         (
-            "connection up\naddress 127.0.0.1:1\nbridge_tls_version tlsv1.3\nbridge_tls_use_os_certs true\n\
-             topic # out 1\n",
-            "mosquitto.conf:5: bridge_tls_version: TLS 1.2 is accepted too",
-        ),
-        (
             "connection up\naddress 127.0.0.1:1\nbridge_tls_use_os_certs True\ntopic # out 1\n",
             "mosquitto.conf:5: bridge_tls_use_os_certs: expected true or false",
         ),
@@ -137,29 +132,6 @@ fn a_file_that_would_lose_a_listener_a_bridge_or_a_protection_is_refused_at_its_
         assert!(done.status.success() && done.output.contains(said), "{said}\n{}", done.output);
     }
     assert_eq!(done.output.contains("stays root"), rustix::process::geteuid().is_root(), "{}", done.output);
-}
-
-#[test]
-fn the_advice_for_use_username_as_clientid_keeps_a_session_from_other_users() {
-    const SETTING: &str = r#"access.sessions = "of-user""#;
-    const FILE: &str = "conf.d/sessions.toml";
-    let Some(site) = Site::find() else { return };
-    let address = loopback();
-    site.configure(&per_listener(address, "use_username_as_clientid true\n"));
-    let advice = site.command(&["check"]).output;
-    assert!(advice.contains(SETTING) && advice.contains(FILE), "{advice}");
-    let advice = advice.split_whitespace().collect::<Vec<_>>().join(" ");
-    for limit in ["its user name as its client ID", "share a client ID cannot move"] {
-        assert!(advice.contains(limit), "{advice}");
-    }
-
-    site.configure(&per_listener(address, ""));
-    site.write(FILE, SETTING);
-    let _tidegate = site.run();
-    let session_of = |user| Login::persistent(Version::V5, "ann").user(user, "secret");
-    let mut ann = open(address, &session_of("ann"));
-    assert!(session_of("bob").open(address).is_err());
-    ann.ping().unwrap();
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod process;
 mod record;
 mod site;
 mod steps;
+mod strict_lines;
 mod topic_lines;
 mod twin;
 mod uplink;

@@ -62,7 +62,11 @@ impl Process {
         listener: SocketAddr,
         uplink: SocketAddr,
     ) -> Self {
-        let folder = write_mosquitto_conf(bridge, listener, uplink);
+        Self::in_folder(tools, program, write_mosquitto_conf(bridge, listener, uplink))
+    }
+
+    /// A gateway on the `mosquitto.conf` in `folder`.
+    pub fn in_folder(tools: &Tools, program: Program, folder: TempDir) -> Self {
         if let Program::Tidegate(waits, board) = program {
             return Self::start(run(folder.path(), "mosquitto.conf", waits, board), folder);
         }

@@ -96,7 +96,7 @@ fn a_protection_without_a_counterpart_leaves_nobody_a_way_in() {
         "auth_plugin /go-auth.so",
         "global_plugin /any.so",
         "clientid_prefixes secure-",
-        "allow_zero_length_clientid false",
+        "allow_zero_length_clientid never",
     ];
     for listener in [certificates, "password_file passwd", "listener 1\npassword_file passwd", ""] {
         for (first, line) in lines.iter().flat_map(|line| [("", line), ("per_listener_settings true", line)])
@@ -148,4 +148,18 @@ fn a_listener_without_an_acl_beside_one_with_an_acl_is_named_in_the_rules() {
     assert!(import.report.is_complete() && found.len() == 3, "{}", import.report);
     let rules = &import.files[1].content;
     assert!(rules.contains("\nallow everything listener 1\nallow everything listener 1-2\n"), "{rules}");
+}
+
+#[test]
+fn the_default_listener_requires_a_client_id_if_the_file_says_so() {
+    let import = files("allow_zero_length_clientid false\n").import(Target::Folder).unwrap();
+    let listeners = checked(&import).unwrap().settings.listeners;
+    assert!(matches!(&listeners[..], [only] if only.connect_rules.requires_client_id));
+}
+
+#[test]
+fn user_names_that_become_client_ids_need_no_password_file() {
+    let text = "listener 1883\nallow_anonymous true\nuse_username_as_clientid true\n";
+    let listeners = checked(&files(text).import(Target::Folder).unwrap()).unwrap().settings.listeners;
+    assert!(listeners[0].connect_rules.has_user_as_client_id && listeners[0].trusts_user_names);
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
+use tidegate_files::tls_version::TlsVersion;
 use tidegate_model::refusals::Cause;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -37,15 +38,19 @@ impl Carrier {
         Self { stream, tls: None, received: Vec::new(), first: Vec::new(), input_bytes: 0 }
     }
 
-    /// Runs the TLS handshake on `stream`, and returns the encrypted carrier.
+    /// Runs the TLS handshake on `stream`, and returns the encrypted carrier. `version_min` is that of `config`.
     ///
     /// # Errors
     /// If the handshake fails.
-    pub(crate) async fn secure(stream: Stream, config: Arc<ServerConfig>) -> Result<Self, Fault> {
+    pub(crate) async fn secure(
+        stream: Stream,
+        config: Arc<ServerConfig>,
+        version_min: TlsVersion,
+    ) -> Result<Self, Fault> {
         let mut carrier = Self::plain(stream);
         match carrier.shake_hands(config).await {
             Ok(()) => Ok(carrier),
-            Err(fault) => Err(fault.diagnose_tls(&carrier.first)),
+            Err(fault) => Err(fault.diagnose_version(version_min).diagnose_tls(&carrier.first)),
         }
     }
 

@@ -6,6 +6,7 @@ mod exclude;
 mod expiry;
 mod lines;
 mod remedies;
+mod strict;
 mod user;
 
 use std::fs::{self, Permissions};

@@ -107,13 +107,13 @@ impl<'a> Rejection<'a> {
         let cause = Cause::of_code(&refused.cause)?;
         let (code, locks_out) = match cause {
             WrongPassword | UnknownUser | Nobody | Token | Scram | Method => ("login_refused", true),
-            TooManyTries | LoginEnded | OtherUser | ClientId => ("login_refused", true),
+            TooManyTries | LoginEnded | OtherUser | ClientId | MqttVersion => ("login_refused", true),
             SameClientId | SameSubscription => ("same_client_id", false),
             PlainOnTls | TlsOnPlain => ("not_tls", true),
             TlsUntrusted | TlsAuthority | TlsExpired | TlsRevoked | TlsNoCertificate | TlsListener | Tls => {
                 ("tls_failed", true)
             }
-            TlsLegacy | TlsSigner => ("tls_failed", true),
+            TlsLegacy | TlsSigner | TlsVersion => ("tls_failed", true),
             TooLarge | PayloadTooLarge | RetainedTooLarge => ("too_large", false),
             Protocol | StompError | ForeignWildcard | BadPack => ("protocol", false),
             TopicRefused | FilterRefused | WillRefused => ("protocol", false),
