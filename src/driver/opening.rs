@@ -161,10 +161,14 @@ fn write_pid_file(path: &Path) -> Result<(), LinkError> {
 ///
 /// # Errors
 /// As [`accept::bind`].
-pub async fn bind(listeners: &[Listener], standby: bool) -> Result<Listeners, ListenError> {
+pub async fn bind(
+    listeners: &[Listener],
+    connections_max: u32,
+    standby: bool,
+) -> Result<Listeners, ListenError> {
     let until = Instant::now() + if standby { PORTS_WAIT_MAX } else { Duration::ZERO };
     loop {
-        match accept::bind(listeners) {
+        match accept::bind(listeners, connections_max) {
             Err(_) if Instant::now() < until => tokio::time::sleep(PORTS_TRY_EVERY).await,
             bound => return bound,
         }

@@ -1,4 +1,4 @@
-//! TLS sessions of devices whose certificates expire.
+//! Devices that resume their TLS sessions.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 use tidegate_files::certificates::{ca_roots, crypto_provider};
 use x509_parser::time::ASN1Time;
 
-use super::World;
+use super::{VALID_UNTIL, World};
 use crate::harness::{DAY_SECS, GatewayOptions, PATIENCE};
 
 /// Logs in with MQTT 3.1.1. Returns whether the TLS session was resumed.
@@ -47,5 +47,30 @@ fn a_session_is_resumed_only_until_its_client_certificate_expires() {
         assert_eq!(both(), [None, Some(true)], "{version:?}");
         world.gateway.shift_date(0);
         log_in(world.mutual, &short).unwrap();
+    }
+}
+
+#[test]
+fn a_session_is_not_resumed_once_its_client_certificate_is_revoked() {
+    let world = World::new();
+    let own = world.ca.sign("pump", world.folder());
+    let devices = [&TLS12, &TLS13].map(|version| world.ca.client_of(&[version], Some(&own)));
+    let both = || devices.each_ref().map(|device| log_in(world.mutual, device).ok());
+    assert_eq!([both(), both()], [[Some(false); 2], [Some(true); 2]]);
+
+    world.ca.revoke(&[own.0.as_path()], VALID_UNTIL, &world.folder().join("clients.crl"));
+    assert!(world.gateway.run(&["reload"]).status.success());
+    assert_eq!(both(), [None; 2]);
+}
+
+#[test]
+fn as_many_sleeping_devices_resume_their_sessions_as_connections_max_allows() {
+    const DEVICES: usize = 300;
+    let world = World::with(GatewayOptions::new().set(&format!("limits.connections_max={DEVICES}")));
+    let own = world.ca.sign("pump", world.folder());
+    for (port, version, own) in [(world.mqtts, &TLS13, None), (world.mutual, &TLS12, Some(&own))] {
+        let devices: Vec<_> = (0..DEVICES).map(|_| world.ca.client_of(&[version], own)).collect();
+        let wake_all = || devices.iter().filter(|device| log_in(port, device).unwrap()).count();
+        assert_eq!([wake_all(), wake_all(), wake_all()], [0, DEVICES, DEVICES], "{version:?}");
     }
 }
