@@ -380,3 +380,85 @@ fn retained_messages_for_new_subscriptions_leave_room_for_publishers_in_the_stor
     }
     assert_eq!(served, devices.len());
 }
+
+#[test]
+fn while_the_disk_stalls_only_subscribers_whose_copies_are_stored_wait() {
+    let mut rig = Rig::with(BrokerConfig { store_queue_bytes_max: 2 << 20, ..BrokerConfig::default() });
+    let publisher = rig.transient("p");
+    rig.retain(publisher, "state", "on", Qos::AtLeastOnce);
+    for number in 0..20 {
+        rig.retain(publisher, &format!("t/{number}"), &"x".repeat(100_000), Qos::AtLeastOnce);
+    }
+    let (recorder, _) = rig.durable("recorder");
+    let panels = [Qos::AtMostOnce, Qos::AtLeastOnce].map(|qos| (rig.transient(&format!("{qos:?}")), qos));
+
+    rig.auto = false;
+    subscribe_unanswered(&mut rig, recorder, "t/#");
+    rig.commit(usize::MAX);
+    rig.turn();
+    rig.run_timers();
+    let before_stall = rig.drain(recorder).len();
+    assert!((1..20).contains(&before_stall), "{before_stall}");
+
+    for (panel, qos) in panels {
+        rig.subscribe(panel, "state", qos);
+        rig.run_timers();
+        assert_eq!(rig.drain(panel), ["on"], "{qos:?}");
+    }
+    assert!(rig.drain(recorder).is_empty());
+
+    let mut served = before_stall;
+    while rig.commit(usize::MAX) {
+        rig.turn();
+        rig.run_timers();
+        served += rig.drain(recorder).len();
+    }
+    assert_eq!(served, 20);
+}
+
+/// Subscribes with QoS 1, and does not expect the answer yet.
+fn subscribe_unanswered(rig: &mut Rig, conn: ConnId, filter: &str) {
+    let options = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
+    let filters = vec![SubscribeFilter { filter: filter.into(), options }];
+    rig.send(conn, ClientCommand::Subscribe { tag: ReplyTag(1), subscription_id: None, filters });
+}
+
+#[test]
+fn a_client_that_clears_its_command_before_the_suback_gets_the_command_first() {
+    let mut rig = Rig::new();
+    let publisher = rig.transient("p");
+    rig.retain(publisher, "command", "open", Qos::AtLeastOnce);
+    let (sketch, _) = rig.durable("sketch");
+
+    rig.auto = false;
+    subscribe_unanswered(&mut rig, sketch, "command");
+    rig.retain(sketch, "command", "", Qos::AtLeastOnce);
+    rig.auto = true;
+    rig.settle_store();
+    rig.run_timers();
+
+    assert_eq!(rig.drain(sketch), ["open", ""]);
+}
+
+#[test]
+fn a_client_that_clears_commands_during_its_slices_gets_each_once() {
+    let mut rig = Rig::new();
+    let publisher = rig.transient("p");
+    for number in 0..3000 {
+        rig.retain(publisher, &format!("t/{number:04}"), &number.to_string(), Qos::AtMostOnce);
+    }
+    let sketch = rig.transient("sketch");
+    subscribe_quietly(&mut rig, sketch);
+    let mut received = rig.payloads(sketch);
+    assert!((1..3000).contains(&received.len()), "{}", received.len());
+
+    for topic in ["t/0000", "t/2999"] {
+        rig.retain(sketch, topic, "", Qos::AtMostOnce);
+    }
+    rig.run_timers();
+    received.extend(rig.payloads(sketch));
+
+    for command in ["0", "2999"] {
+        assert_eq!(received.iter().filter(|payload| *payload == command).count(), 1, "{command}");
+    }
+}
