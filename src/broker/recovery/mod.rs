@@ -157,7 +157,7 @@ impl Broker {
                 self.wills.restore_owner(&mut self.dispatcher, key, value);
                 self.transactions.restore_owner(key, value);
                 self.links.sharding.restore(key, value);
-                self.dispatcher.unretained.restore(key, value);
+                self.dispatcher.restore_unretained(key, value, now);
                 self.dispatcher.with_retained_sync(now, |sync, _| sync.restore(key, value));
                 let Dispatcher { groups, queues, limits, journal, pools, .. } = &mut self.dispatcher;
                 let session_of = |number| owners.session_of(number);

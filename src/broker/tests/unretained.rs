@@ -1,5 +1,6 @@
 //! Messages with RETAIN for which the retained values have no room.
 
+use tidegate_model::api::RetainHandling;
 use tidegate_model::storage::Space;
 
 use super::*;
@@ -44,8 +45,12 @@ fn outcomes(rig: &mut Rig, conn: ConnId) -> Vec<PublishOutcome> {
 }
 
 fn replay(rig: &mut Rig, bridge: ConnId, topic: &str, payload: &str) {
-    let request =
-        PublishRequest { tag: ReplyTag(1), message: rig.message(topic, payload, Qos::AtLeastOnce, true) };
+    let message = rig.message(topic, payload, Qos::AtLeastOnce, true);
+    replay_message(rig, bridge, message);
+}
+
+fn replay_message(rig: &mut Rig, bridge: ConnId, message: Message) {
+    let request = PublishRequest { tag: ReplyTag(1), message };
     rig.send(bridge, ClientCommand::Link(LinkCommand::Replay { request, kind: ReplayKind::Copy }));
 }
 
@@ -151,6 +156,108 @@ fn a_restart_does_not_repeat_a_command_that_found_no_room() {
     let link = bridge(&mut rig);
     replay(&mut rig, link, "t/b", "open");
     assert!(rig.drain(lamp).is_empty());
+}
+
+/// The command "open" on `t/b`, which expires after `secs`.
+fn expiring(rig: &Rig, secs: u64) -> Message {
+    let published = rig.now().wall;
+    let expires = Some(published.plus_secs(secs));
+    let head = MessageHead { qos: Qos::AtLeastOnce, retain: true, published, expires, properties: None };
+    Message::new("t/b", b"open", head)
+}
+
+#[test]
+fn a_command_that_equals_an_expired_one_is_new() {
+    let (mut rig, lamp) = site(tight());
+    let bridge = bridge(&mut rig);
+    for _ in 0..2 {
+        let command = expiring(&rig, 2);
+        replay_message(&mut rig, bridge, command);
+        assert_eq!(rig.drain(lamp), ["open"]);
+        rig.advance_secs(2);
+    }
+}
+
+#[test]
+fn after_a_restart_only_a_later_expiry_makes_a_command_new() {
+    let (mut rig, _) = site(tight());
+    let link = bridge(&mut rig);
+    let command = expiring(&rig, 3600);
+    replay_message(&mut rig, link, command.clone());
+    rig.kill_and_restart(60);
+
+    let lamp = rig.transient("lamp");
+    rig.subscribe(lamp, "t/b", Qos::AtLeastOnce);
+    let link = bridge(&mut rig);
+    replay_message(&mut rig, link, command);
+    assert!(rig.drain(lamp).is_empty());
+
+    let renewed = expiring(&rig, 3600);
+    replay_message(&mut rig, link, renewed);
+    assert_eq!(rig.drain(lamp), ["open"]);
+}
+
+#[test]
+fn once_the_limit_is_raised_a_copy_is_retained_and_only_clean_sessions_get_it_again() {
+    let (mut rig, _) = site(tight());
+    let (valve, _) = rig.durable("valve");
+    rig.subscribe(valve, "t/b", Qos::AtLeastOnce);
+    let link = bridge(&mut rig);
+    rig.retain(link, "t/b", "open", Qos::AtLeastOnce);
+    assert_eq!(rig.drain(valve), ["open"]);
+    rig.advance_secs(3600);
+    rig.limits = BrokerConfig::default();
+    rig.kill_and_restart(1);
+
+    let (valve, _) = rig.durable("valve");
+    let panel = rig.transient("panel");
+    rig.subscribe(panel, "t/b", Qos::AtLeastOnce);
+    let live_only = rig.transient("live-only");
+    let options = SubscribeOptions { retain_handling: RetainHandling::Skip, ..SubscribeOptions::default() };
+    rig.subscribe_with(live_only, "t/b", options, None);
+    let link = bridge(&mut rig);
+    for _ in 0..2 {
+        replay(&mut rig, link, "t/b", "open");
+    }
+
+    assert_eq!(rig.drain(panel), ["open"]);
+    assert!(rig.drain(valve).is_empty());
+    assert!(rig.drain(live_only).is_empty());
+    assert_eq!(retained(&mut rig), ["old", "open"]);
+}
+
+#[test]
+fn a_message_without_room_keeps_retain_as_published() {
+    for (filter, qos) in
+        [("t/b", Qos::AtMostOnce), ("t/b", Qos::AtLeastOnce), ("$share/g/t/b", Qos::AtMostOnce)]
+    {
+        let (mut rig, _) = site(tight());
+        let relay = rig.transient("relay");
+        let options = SubscribeOptions { qos, retain_as_published: true, ..SubscribeOptions::default() };
+        rig.subscribe_with(relay, filter, options, None);
+        let bridge = bridge(&mut rig);
+        rig.retain(bridge, "t/b", "open", qos);
+
+        let flags: Vec<bool> = rig.deliveries(relay).iter().map(|delivery| delivery.retain).collect();
+        assert_eq!(flags, [true], "{filter} {qos:?}");
+    }
+}
+
+#[test]
+fn the_mark_of_an_older_store_covers_only_the_messages_from_before_the_upgrade() {
+    let mut rig = Rig::new();
+    let before = rig.message("t/a", "queued", Qos::AtLeastOnce, true);
+    rig.broker.dispatcher.journal.put(Space::Broker, (*b"unpack/not-retained").into(), Box::default());
+    let publisher = rig.transient("p");
+    rig.retain(publisher, "commit", "1", Qos::AtLeastOnce);
+    rig.kill_and_restart(1);
+    rig.advance_secs(3600);
+    let after = rig.message("t/a", "queued", Qos::AtLeastOnce, true);
+    rig.kill_and_restart(1);
+
+    let values = rig.broker.dispatcher.retained_values();
+    assert!(values.may_lack(&before));
+    assert!(!values.may_lack(&after));
 }
 
 #[test]
