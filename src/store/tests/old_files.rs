@@ -70,3 +70,30 @@ fn a_new_backlog_file_does_not_inherit_the_marker_of_a_damaged_one() {
     open(with_card(&store, &card)).store.close().unwrap();
     assert_eq!(open(with_card(&store, &card)).store.tools().loss(), None);
 }
+
+#[test]
+fn a_start_finishes_the_rename_of_an_interrupted_recovery_or_restore() {
+    for kept in [".damaged-1", ".replaced-2"] {
+        let (_folder, files) = filled();
+        fs::copy(&files[0], with_suffix(&files[0], kept)).unwrap();
+        fs::rename(&files[0], with_suffix(&files[0], ".tmp")).unwrap();
+        assert_whole(&files);
+    }
+}
+
+#[test]
+fn an_unfinished_new_store_beside_a_damaged_file_is_begun_again() {
+    for (bytes, has_superblock) in [(0, false), (1 << 14, true), (usize::MAX, false)] {
+        let (_folder, [store, card]) = filled();
+        let mut unfinished = fs::read(&store).unwrap();
+        unfinished.truncate(bytes);
+        if !has_superblock {
+            unfinished.fill(0);
+        }
+        fs::write(with_suffix(&store, ".tmp"), unfinished).unwrap();
+        fs::rename(&store, with_suffix(&store, ".damaged-1")).unwrap();
+        fs::remove_file(&card).unwrap();
+
+        assert_eq!(open(with_card(&store, &card)).store.tools().loss(), None, "{bytes}");
+    }
+}
