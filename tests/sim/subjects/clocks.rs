@@ -66,6 +66,8 @@ struct Expiring {
     /// A later boot began with a date in the future, or a boot ended with a clock that was set to a date in
     /// the past and never to the truth.
     is_excused: bool,
+    /// time.md, "Expiry": a wrong date that is not confirmed can make a message expire so much too early.
+    early_millis: u64,
 }
 
 struct Site {
@@ -185,6 +187,11 @@ impl Site {
                 item.is_excused = true;
             }
         }
+        if !boot.is_confirmed {
+            self.excuse_presumed_downtime();
+        }
+
+        let boot = &mut self.boots[current];
         let is_true = self.shows == Shows::Truth;
         boot.is_confirmed |= is_true && (boot.confirms || (is_jump && boot.set != Some(Shows::Truth)));
         boot.is_set_back |= is_jump && matches!(self.shows, Shows::Behind(_));
@@ -192,6 +199,17 @@ impl Site {
         // The date of a boot that is behind an earlier one is not believed yet.
         boot.has_caught_up |= is_true && self.tally.of("dates in the future") == 0;
         self.tally.count("dates in the future", u64::from(matches!(self.shows, Shows::Ahead(_))));
+    }
+
+    /// The clock is ahead, or a message's boot has ended with a date in the past.
+    fn excuse_presumed_downtime(&mut self) {
+        let current = self.boots.len() - 1;
+        for message in self.messages.values_mut().filter(|message| message.boot < current) {
+            let was_behind = matches!(self.boots[message.boot].set, Some(Shows::Behind(_) | Shows::Old));
+            if was_behind || matches!(self.shows, Shows::Ahead(_)) {
+                message.early_millis = DAY;
+            }
+        }
     }
 
     fn uptime(&self) -> u64 {
@@ -261,7 +279,7 @@ impl Site {
 
     fn new_expiring(&mut self) -> Expiring {
         let life = 1_000 * (1 + self.random.below(LIFE_MILLIS_MAX / 1_000));
-        Expiring { at: self.truth, life, boot: self.boots.len() - 1, is_excused: false }
+        Expiring { at: self.truth, life, boot: self.boots.len() - 1, is_excused: false, early_millis: 0 }
     }
 
     fn publish(&mut self, number: u64) {
@@ -285,7 +303,7 @@ impl Site {
     fn must_live(&self, item: Expiring) -> Option<bool> {
         let age = self.truth - item.at;
         let current = self.boots.len() - 1;
-        if age + SLACK_MILLIS < item.life && !item.is_excused {
+        if age + item.early_millis + SLACK_MILLIS < item.life && !item.is_excused {
             return Some(true);
         }
         let are_dated = self.boots[item.boot].is_confirmed && self.boots[current].set == Some(Shows::Truth);

@@ -364,3 +364,57 @@ fn a_jump_ends_the_doubt_for_the_rest_of_the_boot() {
     machine.restart(1_000, Shows::Unconfirmed(0));
     assert!(!machine.doubts());
 }
+
+/// By how many hours the expiry of a message comes sooner than its time on the timeline.
+fn hours_sooner(machine: &Machine, (published, _): (Wall, Wall)) -> u64 {
+    let expires = Wall(published.0 + 30 * DAY);
+    expires.millis_since(machine.calendar.message_due(published, expires)) / HOUR
+}
+
+#[test]
+fn between_unconfirmed_dates_up_to_a_day_counts_and_only_for_the_expiry_of_messages() {
+    for (off, hours) in [(8 * HOUR, 8), (5 * DAY, 24)] {
+        let mut machine = Machine::booted(Shows::Unconfirmed(0));
+        let before = machine.store();
+        machine.reboot(off + 1, Shows::Unconfirmed(0));
+        let after = machine.store();
+        machine.restart(HOUR, Shows::Unconfirmed(0));
+
+        assert_eq!([before, after].map(|message| hours_sooner(&machine, message)), [hours, 0]);
+        assert_eq!(machine.hours_since(before), 1, "an age counts only the restart");
+    }
+}
+
+#[test]
+fn the_presumed_downtimes_of_two_power_cuts_add_up() {
+    let mut machine = Machine::booted(Shows::Unconfirmed(0));
+    let messages = [3, 4].map(|hours| {
+        let message = machine.store();
+        machine.reboot(hours * HOUR + 1, Shows::Unconfirmed(0));
+        message
+    });
+    assert_eq!(messages.map(|message| hours_sooner(&machine, message)), [7, 4]);
+}
+
+#[test]
+fn a_message_expires_when_the_clock_is_set_after_a_boot_with_the_saved_date() {
+    let mut machine = Machine::booted(Shows::Days(0));
+    let message = machine.store();
+    machine.reboot(DAY + 1, Shows::Unconfirmed(-1));
+    assert_eq!(hours_sooner(&machine, message), 0);
+
+    machine.jump(Shows::Unconfirmed(0));
+    assert_eq!(hours_sooner(&machine, message), 24);
+}
+
+#[test]
+fn no_downtime_is_presumed_from_the_correction_of_an_old_date_or_from_a_later_jump() {
+    for (shows, jump) in [(Shows::Unconfirmed(-7), Shows::Unconfirmed(0)), (Shows::Days(0), Shows::Days(365))]
+    {
+        let mut machine = Machine::booted(shows);
+        let message = machine.store();
+        machine.reboot(60_000, shows);
+        machine.jump(jump);
+        assert_eq!(hours_sooner(&machine, message), 0);
+    }
+}
