@@ -226,3 +226,46 @@ fn a_subscription_of_an_older_release_goes_to_the_first_program_with_its_name_an
     assert_backlog(&gateway, "", "alarms", &[]);
     assert_backlog(&gateway, "archive", "alarms", &["old"]);
 }
+
+/// A screen without a `client-id`, which subscribes to alarms. An empty `queue` is no header.
+fn screen(gateway: &Gateway, id: &str, queue: &str) -> Stomp {
+    let header = if queue.is_empty() { String::new() } else { format!("x-queue-name:{queue}\n") };
+    let mut client = Stomp::open(stomp(gateway));
+    client.subscribe_to(id, "/topic/alarms", &format!("{DURABLE}{header}"));
+    client
+}
+
+fn raise_alarm(gateway: &Gateway) {
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.publish(&Message::new("alarms", "fire", 1)).unwrap();
+}
+
+#[test]
+fn x_queue_name_tells_subscribers_with_the_same_id_apart() {
+    let mut gateway = gateway();
+    screen(&gateway, "sub-0", "").disconnect();
+    gateway.kill();
+    gateway.restart();
+    for queue in ["hall", "office"] {
+        screen(&gateway, "sub-0", queue).disconnect();
+    }
+    raise_alarm(&gateway);
+    gateway.kill();
+    gateway.restart();
+
+    for queue in ["office", "", "hall"] {
+        let mut client = screen(&gateway, "sub-0", queue);
+        let alarm = client.message();
+        assert_eq!(alarm.text(), "fire", "{queue:?}");
+        client.ack(&alarm);
+        client.disconnect();
+    }
+}
+
+#[test]
+fn a_subscriber_with_a_new_id_finds_its_backlog_by_x_queue_name() {
+    let gateway = gateway();
+    screen(&gateway, "first", "hall").disconnect();
+    raise_alarm(&gateway);
+    assert_eq!(bodies(&mut screen(&gateway, "second", "hall"), 1), ["fire"]);
+}
