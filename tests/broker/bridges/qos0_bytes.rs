@@ -21,6 +21,9 @@ fn connected(config: &str) -> Gateway {
 fn before_a_stalled_uplink_pictures_are_dropped_and_counted_while_readings_wait() {
     const PICTURES: u64 = 100;
     const READINGS: u64 = 50;
+    // Small readings, and those of nearly 4 KiB.
+    let reading =
+        |number: u64| format!("{number:width$}", width = if number.is_multiple_of(2) { 1 } else { 3900 });
     let central = Gateway::start();
     let mut consumer = client(&central, "consumer");
     consumer.subscribe("site/reading", 0).unwrap();
@@ -41,7 +44,7 @@ fn before_a_stalled_uplink_pictures_are_dropped_and_counted_while_readings_wait(
         camera.send(&Message::new("site/picture", vec![0; PICTURE_BYTES], 0)).unwrap();
     }
     for number in 0..READINGS {
-        camera.send(&Message::new("site/reading", number.to_string(), 0)).unwrap();
+        camera.send(&Message::new("site/reading", reading(number), 0)).unwrap();
     }
     camera.ping().unwrap();
     // The kernel's buffers take some pictures too.
@@ -51,7 +54,7 @@ fn before_a_stalled_uplink_pictures_are_dropped_and_counted_while_readings_wait(
 
     drop(stalled);
     for number in 0..READINGS {
-        assert_eq!(consumer.message().unwrap().text(), number.to_string());
+        assert_eq!(consumer.message().unwrap().text(), reading(number));
     }
 }
 
