@@ -153,6 +153,10 @@ impl PackQueue {
         self.sent.iter()
     }
 
+    pub(super) fn messages(&self) -> impl Iterator<Item = &Message> {
+        self.members.iter().map(|member| &member.message)
+    }
+
     pub(super) fn members_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Member> {
         self.members.iter_mut()
     }
