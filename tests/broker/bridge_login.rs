@@ -8,7 +8,7 @@ use tidegate_mqtt::{DecodeLimits, ReasonCode};
 
 use crate::harness::{Client, Gateway, GatewayOptions, Login, PATIENCE, Version, eventually, free_port};
 
-const PROPERTIES: [&str; 2] = ["tidegate-via", "tidegate-unpack"];
+const PROPERTIES: [&str; 3] = ["tidegate-via", "tidegate-via", "tidegate-unpack"];
 
 fn bridge_to(port: u16) -> String {
     format!(

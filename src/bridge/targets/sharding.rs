@@ -106,12 +106,6 @@ impl LinkConfig {
     /// Whether the running link can switch to `new` without a restart: the primary is the same, and only the
     /// link's share of the bridge or its standbys differ.
     pub fn can_become(&self, new: &Self) -> bool {
-        // Another bridge's rules can change this field, which is no reason to reconnect.
-        if self.needs_path_mark != new.needs_path_mark
-            && *new == (Self { needs_path_mark: new.needs_path_mark, ..self.clone() })
-        {
-            return true;
-        }
         let is_same_cluster = || (&self.addresses, &self.websockets) == (&new.addresses, &new.websockets);
         self.upstream.is_some()
             && self.is_over() == new.is_over()
@@ -127,7 +121,6 @@ impl LinkConfig {
             websockets: new.websockets.clone(),
             upstream: new.upstream.clone(),
             inbound_window: new.inbound_window,
-            needs_path_mark: new.needs_path_mark,
             rate_max: new.rate_max,
             bytes_per_second_max: new.bytes_per_second_max,
             ..self.clone()

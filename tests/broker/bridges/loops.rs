@@ -1,14 +1,23 @@
 //! Gateways that are bridged with each other for everything and both ways.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, free_port};
+use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, free_port, needs};
 
 /// How long it must be quiet at the end.
 const QUIET: Duration = Duration::from_secs(1);
 
 fn gateways<const N: usize>(upstreams: [&[usize]; N]) -> [Gateway; N] {
+    gateways_with(None, upstreams)
+}
+
+/// The first gateway runs `first_program`, if there is one.
+fn gateways_with<const N: usize>(
+    mut first_program: Option<PathBuf>,
+    upstreams: [&[usize]; N],
+) -> [Gateway; N] {
     let ports = [(); N].map(|()| free_port());
     let mut number = 0;
     upstreams.map(|upstreams| {
@@ -22,7 +31,7 @@ fn gateways<const N: usize>(upstreams: [&[usize]; N]) -> [Gateway; N] {
         let config = format!("# gateway {number}\n{}", links.collect::<String>());
         let gateway = GatewayOptions::new().config(&config).listen(&format!("mqtt://127.0.0.1:{}", ports[number]));
         number += 1;
-        gateway.start()
+        gateway.program(first_program.take()).start()
     })
 }
 
@@ -82,6 +91,23 @@ fn in_a_triangle_of_gateways_each_message_arrives_at_most_twice_and_then_it_is_q
             copies.iter().flatten().all(|count| (1..=2).contains(count)),
             "retained: {retain}, {copies:?}"
         );
+    }
+}
+
+#[test]
+fn a_gateway_of_the_previous_release_makes_no_loop_with_this_one() {
+    let Some(previous) = needs::previous_release() else { return };
+    let pairs: [([&[usize]; 2], usize); 3] = [([&[1], &[]], 1), ([&[], &[0]], 1), ([&[1], &[0]], 2)];
+    for (upstreams, bridges) in pairs {
+        let gateways = gateways_with(Some(previous.clone()), upstreams);
+        await_links(&gateways);
+        for retain in [false, true] {
+            assert_eq!(
+                copies(&gateways, retain),
+                [[1, bridges], [bridges, 1]],
+                "{upstreams:?}, retained: {retain}"
+            );
+        }
     }
 }
 

@@ -324,7 +324,7 @@ async fn properties_retain_and_what_is_left_of_the_life_cross_the_link() {
     assert!((580..=600).contains(&left), "{left}");
     let rest = String::from_utf8_lossy(&text[7..]).into_owned();
     for part in
-        ["\u{8}\0\u{1}r", "\t\0\u{1}c", "&\0\u{1}k\0\u{1}v", VIA_PROPERTY, "\0\u{2}gw", "\u{3}\0\u{3}a/b"]
+        ["\u{8}\0\u{1}r", "\t\0\u{1}c", "&\0\u{1}k\0\u{1}v", VIA_PROPERTY, "\0\u{b}gw#", "\u{3}\0\u{3}a/b"]
     {
         assert!(rest.contains(part), "{part:?} in {rest:?}");
     }
