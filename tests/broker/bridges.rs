@@ -6,6 +6,7 @@ mod commands;
 #[cfg(target_arch = "x86_64")]
 mod dates;
 mod exclude;
+mod inbound;
 mod incoming_losses;
 mod jobs;
 mod limits;

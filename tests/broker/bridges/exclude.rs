@@ -125,8 +125,7 @@ fn a_move_makes_the_bridge_retry_at_once() {
 #[test]
 fn a_reload_names_a_filter_that_a_later_list_lacks_and_in_filters_that_overlap() {
     let gateway = GatewayOptions::new().config(&excluding(&link(nowhere(), &["#"]), "'camera/#'")).start();
-    let later =
-        "[[bridge]]\nname = 'central'\nexclude = ['debug/#']\nin = [{ filter = 'a/#' }, { filter = 'a/b' }]";
+    let later = "[[bridge]]\nname = 'central'\nexclude = ['debug/#']\nin = [{ filter = 'a/#', qos = 0 }, { filter = 'a/b' }]";
     std::fs::create_dir(gateway.folder().join("conf.d")).unwrap();
     std::fs::write(gateway.folder().join("conf.d/later.toml"), later).unwrap();
     let reloaded = gateway.run(&["reload"]);

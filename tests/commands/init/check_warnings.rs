@@ -139,15 +139,17 @@ fn no_reading_comes_back_from_a_direct_unpacker_and_check_knows_that() {
 }
 
 #[test]
-fn check_warns_of_in_filters_that_are_two_subscriptions_to_one_central_topic() {
+fn check_warns_of_in_filters_whose_copies_the_bridge_cannot_tell_apart() {
     let fleet = "[fleet]\nbridge = 'b'\nremote = 'see'";
     let bridge = "[[bridge]]\nname = 'b'\nurl = 'mqtt://127.0.0.1:3'\nclient_id = 'b'";
     for (rules, overlaps) in [
-        ("{ filter = 'a/+' }, { filter = 'c' }, { filter = '+/b' }", true),
-        ("{ filter = 'a/#' }, { filter = 'b', remote_prefix = 'a/' }", true),
-        ("{ filter = 'a/#' }, { filter = 'a/b', remote_prefix = 'all/' }", false),
-        ("{ filter = 'a/b' }, { filter = 'b', remote_prefix = 'a/' }", false),
-        ("{ filter = '#' }", false),
+        ("{ filter = 'a/+' }, { filter = 'c', qos = 0 }, { filter = '+/b' }", false),
+        ("{ filter = 'a/+' }, { filter = 'c' }, { filter = '+/b', qos = 0 }", true),
+        ("{ filter = 'a/+' }, { filter = '+/b', on_demand = true }", true),
+        ("{ filter = 'a/#', qos = 0 }, { filter = 'b', remote_prefix = 'a/' }", true),
+        ("{ filter = 'a/#', qos = 0 }, { filter = 'a/b', remote_prefix = 'all/' }", false),
+        ("{ filter = 'a/b', qos = 0 }, { filter = 'b', remote_prefix = 'a/' }", false),
+        ("{ filter = '#', qos = 0 }", false),
     ] {
         let warnings = warnings(&format!("{fleet}\n{bridge}\nin = [{rules}]"));
         assert_eq!(warnings.contains("each command twice"), overlaps, "{rules}: {warnings}");

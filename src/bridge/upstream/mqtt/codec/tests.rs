@@ -41,7 +41,7 @@ fn properties_come_back_as_they_went() {
     codec.publish(&publish(Some(Box::new(own.clone()))), ID, 1024, &mut bytes).unwrap();
     let Some(Incoming::Publish(back)) = codec.decode(&mut bytes).unwrap() else { panic!("no PUBLISH") };
     let mut user = own.user.clone();
-    user.push((VIA_PROPERTY.into(), "gw".into()));
+    user.push((VIA_PROPERTY.into(), path::mark("gw", "t", "up/t", b"payload").into()));
     assert_eq!(back.properties, Properties { user, ..own });
     assert_eq!((back.ack_handle, back.retain, back.expiry_secs), (Some(AckHandle(7)), true, Some(9)));
     assert_eq!(back.topic, "up/t");
@@ -147,5 +147,26 @@ fn random_bytes_never_panic() {
             let mut codec = codec(protocol);
             while let Ok(Some(_)) = codec.decode(&mut input) {}
         }
+    }
+}
+
+#[test]
+fn subscription_identifiers_leave_the_payload_and_the_properties_behind_them_whole() {
+    const EXPIRY_AND_FORMAT: [u8; 7] = [0x02, 0, 0, 0, 9, 0x01, 1];
+    for (count, is_followed) in (1..=20).flat_map(|count| [(count, false), (count, true)]) {
+        let mut properties = [0x0b, 0x81, 0x01].repeat(count);
+        if is_followed {
+            properties.extend(EXPIRY_AND_FORMAT);
+        }
+        let body = [&b"\0\x01t\0\x07"[..], &[properties.len() as u8], &properties, b"open"].concat();
+        let mut bytes = BytesMut::from(&[&[0x32, body.len() as u8][..], &body].concat()[..]);
+
+        let Ok(Some(Incoming::Publish(message))) = codec(Protocol::V5).decode(&mut bytes) else {
+            panic!("no PUBLISH with {count} identifiers")
+        };
+        assert_eq!(message.payload, "open", "{count}");
+        assert_eq!(message.subscription_id, (count == 1).then_some(129));
+        assert_eq!(message.expiry_secs, is_followed.then_some(9), "{count}");
+        assert_eq!(message.properties.payload_is_text, is_followed, "{count}");
     }
 }
