@@ -2,8 +2,8 @@
 //! `../README.md`.
 //!
 //! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`,
-//! `unpacker`, `exclude`, `no_room`). Then all is healthy, and `checks` compares what has arrived with what was
-//! promised (`model`, `ends`, `values`, `waits`, `ages`) and with what was counted (`ledgers`).
+//! `unpacker`, `exclude`, `no_room`, `flow`). Then all is healthy, and `checks` compares what has arrived with
+//! what was promised (`model`, `ends`, `values`, `waits`, `ages`) and with what was counted (`ledgers`).
 
 mod ages;
 mod budget;
@@ -12,6 +12,7 @@ mod copies;
 mod ends;
 mod exclude;
 mod faults;
+mod flow;
 mod ledgers;
 mod model;
 mod no_room;
@@ -46,6 +47,7 @@ impl World {
         let mut excluder = Excluder::new(seed);
         let mut setpoints = Random(seed ^ (23 << 32));
         let mut without_room = Random(seed ^ (37 << 32));
+        let raises = self.draw_raises(&mut Random(seed ^ (41 << 32)));
         self.warm_up()?;
         // A run with a few frequent kinds of fault finds more than one with all kinds, each rare.
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| self.random.one_in(3)).collect();
@@ -74,6 +76,7 @@ impl World {
             self.run(SECOND - delay)?;
             healthy_at = healthy_at.max(operator.work(self));
             healthy_at = healthy_at.max(excluder.work(self));
+            healthy_at = healthy_at.max(self.raise_due_limits(&raises, second));
             if second % 5 == 0 {
                 self.check_headlines()?;
             }
@@ -91,6 +94,7 @@ impl World {
         self.check_fresh_messages()?;
         self.check_nats()?;
         self.check_commands_without_room(&mut without_room)?;
+        self.check_raised_limits(&raises)?;
         self.send_many_commands()?;
         self.check_losses()?;
         self.end_excludes()?;

@@ -3,15 +3,17 @@
 //!
 //! The model follows each such command as any other, and excuses none. One that cannot be retained is owed to
 //! the actuator. One above the actuator's `bytes_max` is owed to the *recorder*, a second subscriber.
+//!
+//! An operator may raise the limit of retained messages. From then on the site has no excuse for a missing setpoint.
 
 use super::model::Kind;
 use super::setup::{Setup, SiteSetup, Unpacker};
 use super::world::{Role, World};
-use super::{FIXED, ages, run_all};
-use crate::kit::gateway::Counters;
+use super::{FIXED, SECONDS, ages, run_all};
+use crate::kit::gateway::{Counters, End};
 use crate::kit::mqtt::Publish;
 use crate::kit::scripted::Protocol;
-use crate::kit::{CheckResult, Random};
+use crate::kit::{CheckResult, Random, SECOND};
 
 /// The `bytes_max` of an actuator's queue. All ordinary commands of a run fit into it.
 pub const INBOX_BYTES: usize = 8 << 10;
@@ -21,6 +23,8 @@ pub const DISPLAY_BYTES: usize = 1 << 10;
 pub const PICTURES_DISPLAYED: &str = "no room: packed pictures above bytes_max";
 const BEHIND_UNRETAINED: &str = "no room: commands behind one that is not retained";
 const BEHIND_OVERSIZE: &str = "no room: commands behind one above bytes_max";
+const RAISED_AMID_FAULTS: &str = "no room: limit reached, and raised amid faults";
+const RAISED_AT_REST: &str = "no room: limit reached, and raised at rest";
 
 /// Further seeds of `seeds.txt` that failed before sites drew a lack of room. They stay the runs that they were.
 const SEEDS_WITH_ROOM: [u64; 4] = [83, 480, 1049, 1677];
@@ -39,11 +43,22 @@ pub fn is_oversize(command: &Publish) -> bool {
     command.payload.len() > INBOX_BYTES
 }
 
+/// When the operator of a site raises its limit of retained messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Raise {
+    Never,
+    /// From this second of the faults on, once the limit is reached.
+    From(u64),
+    AtRest,
+}
+
 /// What all processes of a site have counted.
 #[derive(Default)]
 pub struct NoRoom {
     not_retained: u64,
     dropped_for_actuator: u64,
+    /// The number of the first retained command that no fault has met.
+    at_rest_since: usize,
 }
 
 impl NoRoom {
@@ -88,6 +103,7 @@ impl World {
         for site in 0..self.sites.len() {
             if let Some(limit) = self.setup.sites[site].retained_max {
                 let before = self.sites[site].no_room.not_retained;
+                self.sites[site].no_room.at_rest_since = self.model.messages.len();
                 for _ in 0..=limit {
                     self.send_retained_command(site);
                 }
@@ -107,6 +123,65 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// One for each site. `random` is a stream of its own.
+    pub fn draw_raises(&self, random: &mut Random) -> Vec<Raise> {
+        let draw = |_| {
+            let second = random.below(SECONDS);
+            *random.pick(&[Raise::Never, Raise::From(second), Raise::AtRest])
+        };
+        self.sites.iter().map(draw).collect()
+    }
+
+    /// Raises the limits that are due in this `second` of the faults. Returns when their sites run again.
+    pub fn raise_due_limits(&mut self, raises: &[Raise], second: u64) -> u64 {
+        let mut healthy_at = 0;
+        for (site, raise) in raises.iter().enumerate() {
+            let is_due = matches!(raise, Raise::From(from) if *from <= second);
+            if is_due && self.has_reached_retained_limit(site) && self.gateways[site].is_running() {
+                self.raise_limit(site);
+                self.tally.count(RAISED_AMID_FAULTS, 1);
+                healthy_at = self.net.now + 3 * SECOND;
+            }
+        }
+        healthy_at
+    }
+
+    /// limits.md: raising the limit at rest runs no retained command again.
+    pub fn check_raised_limits(&mut self, raises: &[Raise]) -> CheckResult {
+        for (site, raise) in raises.iter().enumerate() {
+            if *raise != Raise::AtRest || !self.has_reached_retained_limit(site) {
+                continue;
+            }
+
+            let repeats_before = self.model.repeats.len();
+            self.raise_limit(site);
+            self.run(3 * SECOND)?;
+            self.come_to_rest()?;
+            self.tally.count(RAISED_AT_REST, 1);
+
+            // forwarding-details.md, "Replays": only MQTT 5.0 skips a value that is unchanged.
+            let is_mqtt_311 = self.sites[site].bridge.keys.contains(&"protocol = 4")
+                || self.version_of(self.setup.first_hop()) == 4;
+            let since = self.sites[site].no_room.at_rest_since;
+            let mut repeats = self.model.repeats[repeats_before..].iter().filter(|number| **number >= since);
+            let is_own = |number: &&usize| {
+                let message = &self.model.messages[**number];
+                message.site == site && message.kind == Kind::Command
+            };
+            if !is_mqtt_311 && let Some(number) = repeats.find(is_own) {
+                return Err(format!("twice: raising the limit has run the command {number} again"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The limit applies from a restart on.
+    fn raise_limit(&mut self, site: usize) {
+        self.setup.sites[site].retained_max = None;
+        self.reconfigure(site);
+        self.gateways[site].end(End::Orderly, SECOND, &self.net);
     }
 
     /// Whether the site has a low limit of retained messages, and has counted a message beyond it.
@@ -160,4 +235,11 @@ fn commands_arrive_behind_a_message_for_which_room_never_comes() {
     let lacks_room = |seed: &u64| World::new(*seed).setup.sites.iter().any(has_limit);
     let tally = run_all((FIXED.end..).filter(lacks_room).take(12));
     tally.require(&[BEHIND_UNRETAINED, BEHIND_OVERSIZE, PICTURES_DISPLAYED]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn raising_the_limit_of_retained_messages_ends_its_effects() {
+    let has_limit = |seed: &u64| World::new(*seed).setup.sites.iter().any(|site| site.retained_max.is_some());
+    run_all((FIXED.end..).filter(has_limit).take(16)).require(&[RAISED_AMID_FAULTS, RAISED_AT_REST]);
 }

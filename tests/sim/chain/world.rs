@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tidegate_bridge::status::LinkState;
 
 use super::ages::{self, FirstSends};
+use super::flow::Flow;
 use super::ledgers::Ledgers;
 use super::model::{Excuses, Kind, Loss, Model};
 use super::no_room::{self, NoRoom};
@@ -99,6 +100,7 @@ pub struct World {
     pub model: Model,
     pub ledgers: Ledgers,
     pub first_sends: FirstSends,
+    pub flow: Option<Flow>,
     pub tally: Tally,
     /// What the [`Role::Reader`] has got.
     pub read: Vec<Publish>,
@@ -133,7 +135,8 @@ impl World {
             setup.draw_lack_of_room(&mut Random(seed ^ (31 << 32)));
         }
         let has_clean_consumer = !SEEDS_BEFORE_BUDGETS.contains(&seed) && Random(seed ^ (77 << 32)).one_in(2);
-        Self { has_clean_consumer, ..Self::with(setup, random, later) }
+        let flow = Flow::draw(seed, &setup);
+        Self { has_clean_consumer, flow, ..Self::with(setup, random, later) }
     }
 
     pub fn with(setup: Setup, random: Random, later: Random) -> Self {
@@ -149,6 +152,7 @@ impl World {
             model: Model::default(),
             ledgers: Ledgers::default(),
             first_sends: FirstSends::default(),
+            flow: None,
             tally: Tally::default(),
             read: Vec::new(),
             waits: BTreeMap::new(),
@@ -241,7 +245,12 @@ impl World {
     pub fn publish(&mut self, site: usize, kind: Kind, variant: u64) -> usize {
         let picture_bytes =
             2_000 + self.random.below(if self.setup.sites[site].shape == THIN { 6_000 } else { 60_000 });
-        let (number, message) = self.model.create(site, kind, variant, picture_bytes as usize);
+        let (number, mut message) = self.model.create(site, kind, variant, picture_bytes as usize);
+        if let Some(flow) = &self.flow
+            && kind == Kind::Command
+        {
+            flow.copy_into(&mut message, site);
+        }
         let role = if kind == Kind::Command { Role::Commander } else { Role::Device(site) };
         self.clients.get_mut(&role).unwrap().publish(number, message);
         number as usize
@@ -355,6 +364,7 @@ impl World {
                 if self.scripted.is_empty() {
                     self.excuse_replaced_change(&publish);
                 }
+                self.feed_flow(&publish);
                 self.model.arrive(host, &publish, now)?;
             }
             (Role::Display, Seen::Message(_)) => self.tally.count(no_room::PICTURES_DISPLAYED, 1),
@@ -373,6 +383,7 @@ impl World {
         {
             self.sites[command.site].unknown_session_left = None;
         }
+        self.count_copied_mark(publish);
         self.model.arrive("actuator", publish, self.net.now)
     }
 
