@@ -10,9 +10,9 @@ use serde_json::json;
 
 use crate::admin::web_access::{OURS, Site};
 use crate::broker::access::{Place, reload};
-use crate::harness::{GatewayOptions, Login, Message, PATIENCE, Version, free_port};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, free_port};
 
-/// Ann is an operator and bob a viewer. Both may publish below `plant/` and to the queue `open`.
+/// Ann is an operator and bob a viewer. Ann may publish below `plant/` and to the queue `open`.
 fn place() -> Place {
     let place = Place::new().users_stored_with(&["ann", "bob"], &[]).failures_per_minute(3);
     let place = place.rules("allow all plant/#\nallow all $queue/open\n");
@@ -40,7 +40,7 @@ fn bridge(rule: &str) -> String {
 fn an_operator_deletes_the_state_of_a_client_and_not_that_of_a_bridge() {
     let site = site(&bridge("filter = 'plant/#'"));
     let mut client =
-        Login::fresh(Version::V5, "edge").user("bob", "bob").open(site.gateway.address()).unwrap();
+        Login::fresh(Version::V5, "edge").user("ann", "ann").open(site.gateway.address()).unwrap();
     assert!(client.publish(&Message::retained("$SYS/broker/connection/edge/state", "1", 1)).unwrap() < 0x80);
     let ann = session(&site, "ann");
     let delete = |name: &str| {
@@ -72,32 +72,54 @@ fn an_import_needs_the_right_to_wherever_its_messages_can_go() {
 }
 
 #[test]
-fn check_warns_when_devices_could_write_the_topics_of_the_fleet() {
-    const ALARMS: &str = "[[bridge.out]]\nfilter = '+/alarms/#'\npriority = 'high'";
-    for (rule, acl, warning) in [
-        ("filter = '#'", None, Some("deny write tidegate/#")),
-        ("filter = '#'\nlocal_prefix = 'up/'", Some("allow write up/%c/#"), Some("deny write up/tidegate/#")),
-        ("filter = '#'", Some("deny write tidegate/#\nallow all #"), None),
-        ("filter = '#'", Some("allow all plant/#"), None),
-        ("filter = '#'\nremote_prefix = 'site/'", None, None),
-        (&format!("filter = '#'\nremote_prefix = 'site/'\n{ALARMS}"), None, None),
-        (&format!("filter = 'tidegate/+/#'\nremote_prefix = 'site/'\n{ALARMS}"), None, None),
+fn no_out_rule_carries_a_devices_message_to_the_topics_of_the_fleet() {
+    const RELAY: &str = "filter = '#'\n[[bridge.out]]\nfilter = 'tidegate/#'";
+    // The rules, what a device forges, and what arrives behind that: here and at the central broker.
+    for (rules, forged, [here, there]) in [
+        ("filter = '#'", "tidegate/gw/health", ["tidegate/gw/level"; 2]),
+        ("filter = '#'", "tidegate/other/ask", ["pump/level"; 2]),
+        ("filter = '#'\nlocal_prefix = 'up/'", "up/tidegate/answers/1", ["up/level", "level"]),
         (
-            &format!("filter = 'plant/#'\nremote_prefix = 'site/'\n{ALARMS}"),
-            None,
-            Some("deny write tidegate/#"),
+            "filter = '#'\nremote_prefix = 'tidegate/gw/'",
+            "online",
+            ["pump/health", "tidegate/gw/pump/health"],
         ),
-        (
-            "filter = '+/alarms/#'\n[[bridge.out]]\nfilter = '#'\nremote_prefix = 'site/'",
-            None,
-            Some("deny write"),
-        ),
+        (RELAY, "tidegate/gw/online", ["tidegate/other/health"; 2]),
+    ] {
+        let central = Gateway::start();
+        let mut consumer = Login::fresh(Version::V5, "consumer").open(central.address()).unwrap();
+        consumer.subscribe("#", 1).unwrap();
+        let bridge =
+            format!("[[bridge]]\nname = 'up'\nurl = 'mqtt://{}'\nclient_id = 'gw'\n", central.address());
+        let config = format!("[fleet]\nbridge = 'up'\n{bridge}[[bridge.out]]\n{rules}\n");
+        let gateway = GatewayOptions::new().config(&config).start();
+
+        let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+        device.publish(&Message::retained(forged, "forged", 1)).unwrap();
+        device.publish(&Message::new(here, "reading", 1)).unwrap();
+        loop {
+            let message = consumer.message().unwrap();
+            assert_ne!(&message.payload[..], b"forged", "{rules}");
+            if message.topic == there {
+                break;
+            }
+        }
+        assert!(!gateway.run(&["check"]).output.contains("the fleet's topics"), "{rules}");
+    }
+}
+
+#[test]
+fn check_warns_of_a_way_to_the_topics_of_the_fleet_that_no_exclusion_can_close() {
+    const TEMPLATE: &str = "filter = 'plant/#'\nremote_topic = 'tidegate/%t/health'";
+    for (rules, acl, warns) in [
+        (TEMPLATE, None, true),
+        (TEMPLATE, Some("allow all hall/#"), false),
+        ("filter = 'tidegate/other/#'\n[[bridge.out]]\nfilter = '#'", None, true),
     ] {
         let place = acl.into_iter().fold(Place::new(), Place::rules);
-        let gateway = place.config("[fleet]\nbridge = 'up'\nremote = 'see'\n").config(&bridge(rule)).start();
+        let gateway = place.config("[fleet]\nbridge = 'up'\n").config(&bridge(rules)).start();
         let said = gateway.run(&["check"]).output;
-        assert_eq!(said.contains("the fleet's topics"), warning.is_some(), "{rule}: {said}");
-        assert!(said.contains(warning.unwrap_or("# OK")), "{rule}: {said}");
+        assert_eq!(said.contains("the fleet's topics"), warns, "{rules}: {said}");
     }
 }
 
