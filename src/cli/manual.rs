@@ -18,8 +18,8 @@ pub fn requested() -> Option<PathBuf> {
 pub fn write(folder: &Path) -> std::io::Result<()> {
     let man = folder.join("man");
     let completions = folder.join("completions");
-    std::fs::create_dir_all(&man)?;
-    std::fs::create_dir_all(&completions)?;
+    crate::setup::service::create_folders(&man)?;
+    crate::setup::service::create_folders(&completions)?;
     clap_mangen::generate_to(crate::command(), man)?;
     generate_to(Bash, &mut crate::command(), "tidegate", &completions)?;
     generate_to(Zsh, &mut crate::command(), "tidegate", &completions)?;

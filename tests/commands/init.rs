@@ -11,6 +11,7 @@ mod library_defaults;
 mod piped;
 mod receipts;
 mod recipes;
+mod secrets;
 mod unpacker;
 pub mod walkthroughs;
 
