@@ -97,8 +97,12 @@ fn login_and_live_view_work_behind_nginx_as_the_manual_sets_it_up() {
     site.await_page();
     let host = format!("Host: gateway.example.com:{}", site.port);
     let origin = format!("Origin: http://gateway.example.com:{}", site.port);
-    for open in ["/health", "/metrics", "/status", "/api/v1/overview"] {
-        assert_eq!(site.ask(&format!("GET {open}"), &[&host], "").0, 200, "the manual warns of {open}");
+    for host in [&host, "Host: localhost"] {
+        for path in ["/metrics", "/status", "/api/v1/overview"] {
+            assert_eq!(site.ask(&format!("GET {path}"), &[host], "").0, 401, "{path}, {host}");
+        }
+        let (code, _, body) = site.ask("GET /health", &[host], "");
+        assert_eq!((code, body.as_str()), (200, ""));
     }
     assert_eq!(site.ask("GET /api/v1/clients", &[&host], "").0, 401);
 

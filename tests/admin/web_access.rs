@@ -99,6 +99,35 @@ impl Site {
 pub(crate) const OURS: &str = "X-Tidegate: 1";
 
 #[test]
+fn a_request_with_a_sign_of_a_proxy_gets_only_the_status_code_of_the_probes() {
+    let site = Site::start("# defaults\n");
+    for sign in
+        ["X-Forwarded-For: 192.0.2.7", "Forwarded: for=192.0.2.7", "Via: 1.1 proxy", "Host: 192.0.2.1"]
+    {
+        for path in ["/metrics", "/status", "/api/v1/overview"] {
+            assert_eq!(site.ask(&format!("GET {path}"), &[sign], "").0, 401, "{path}, {sign}");
+        }
+        for path in ["/health", "/health/live", "/health/ready"] {
+            let (code, _, body) = site.ask(&format!("GET {path}"), &[sign], "");
+            assert_eq!((code, body.as_str()), (200, ""), "{path}, {sign}");
+        }
+    }
+
+    let mut bare_nginx = site.connect();
+    write!(bare_nginx, "GET /status HTTP/1.0\r\nHost: 127.0.0.1:{}\r\n\r\n", site.port).unwrap();
+    let mut answer = String::new();
+    bare_nginx.read_to_string(&mut answer).unwrap();
+    assert!(answer.starts_with("HTTP/1.0 401"), "{answer}");
+}
+
+#[test]
+fn with_public_names_on_a_loopback_address_no_request_is_local() {
+    let site = Site::start("admin.names = ['gateway.example.com']\n");
+    assert_eq!(["/status", "/health"].map(|path| site.ask(&format!("GET {path}"), &[], "").0), [401, 200]);
+    assert_eq!(site.gateway.get("/status").0, 200, "the socket needs no login");
+}
+
+#[test]
 fn whoever_asked_for_health_and_metrics_goes_on_getting_them_and_names_need_a_session() {
     let site = Site::start("# defaults\n");
     for path in

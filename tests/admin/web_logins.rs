@@ -76,7 +76,7 @@ fn an_operator_acts_a_viewer_looks_and_a_device_stays_outside() {
         [program("bob:bob"), program("bob:ann"), program("pump:pump"), program("bob")],
         [200, 401, 401, 401]
     );
-    let (_, _, body) = site.ask("GET /api/v1/overview", &[], "");
+    let (_, _, body) = site.ask("GET /api/v1/overview", &[&bob], "");
     assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["gateway"]["name"], "Pier 7");
 }
 
