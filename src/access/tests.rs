@@ -259,3 +259,23 @@ fn users_beyond_the_limit_cannot_log_in_but_a_known_one_still_gets_a_new_passwor
     assert_eq!((users.len(), users.find("ann")), (USERS_MAX, None));
     assert_ne!(users.find("0").unwrap(), users.find("1").unwrap());
 }
+
+#[test]
+fn a_deny_for_all_topics_closes_the_queues_that_no_rule_names() {
+    for (text, default_allow, is_open) in [
+        ("deny all #\nallow everything", false, false),
+        ("deny all #", true, false),
+        ("deny all #\nallow everything\nallow all $queue/jobs", false, false),
+        ("deny all #\nallow all $queue/jobs\nallow everything", false, true),
+        ("allow all $queue/#\ndeny all #", false, true),
+        ("allow everything\ndeny all #", false, true),
+        ("deny all plant/#", true, true),
+    ] {
+        let set = Arc::new(RuleSet::parse("acl", text, default_allow).unwrap());
+        let rights = Rights::new(&set, Some("ann"), "c", None);
+        let queue = "$queue/jobs";
+        let decisions = [rights.write(queue), rights.read(queue), rights.subscribe(queue, true)];
+        assert_eq!(decisions.map(|decision| decision.allowed), [is_open; 3], "{text}");
+        assert_eq!([rights.reads_all(queue), rights.reads_from_queue(queue, queue)], [is_open; 2], "{text}");
+    }
+}

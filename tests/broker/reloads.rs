@@ -1,7 +1,9 @@
 //! What a reload takes up while clients are served, what it leaves as it is, and what it says about both.
 
-use crate::broker::access::{Place, passwd, reload};
-use crate::harness::{GatewayOptions, Login, Message, Version, program, write_script};
+use crate::broker::access::{NOT_AUTHORIZED, Place, passwd, reload};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, program, write_script};
+
+const DEVICES: &str = "allow all %u/# user *\n";
 
 #[test]
 fn a_file_that_is_empty_at_the_moment_of_a_reload_cuts_nobody_off() {
@@ -77,74 +79,87 @@ fn a_reload_names_only_the_changed_keys_that_need_a_restart() {
 }
 
 #[test]
-fn a_deny_that_comes_too_late_gets_a_warning_until_it_is_moved() {
-    const ALLOW: &str = "allow all %u/# user *\n";
+fn a_deny_that_a_user_gets_past_is_refused_until_it_is_moved() {
     const DENY: &str = "deny everything user bob\n";
-    const WARNING: &str = "acl:2: this deny has no effect, because line 1 allows first; move it above line 1";
-    const NOT_AUTHORIZED: u8 = 0x87;
-    let place = Place::new().users_stored_with(&["ann", "bob"], &[]).rules(&format!("{ALLOW}{DENY}"));
-    let (options, folder) = place.options();
-    let gateway = options.start_in(folder);
-    let is_denied = |user: &str| {
-        let mut client = Login::fresh(Version::V5, user).user(user, user).open(gateway.address()).unwrap();
-        client.publish(&Message::new(&format!("{user}/level"), "7", 1)).unwrap() == NOT_AUTHORIZED
-    };
+    const ERROR: &str = "acl:2: this deny has no effect, because line 1 allows first; move it above line 1";
+    let mut gateway = with_devices(&["ann", "bob"]);
+    let may_publish =
+        |gateway: &Gateway| ["ann", "bob"].map(|it| publishes(gateway, it, &format!("{it}/level")));
 
-    gateway.await_line(&[WARNING]);
-    gateway.status();
-    for command in ["check", "reload"] {
-        let done = gateway.run(&[command]);
-        assert!(done.status.success() && done.output.contains(WARNING), "{}", done.output);
+    assert!(refusal_of(&gateway, &[DEVICES, DENY]).contains(ERROR));
+    assert_eq!(may_publish(&gateway), [true, true]);
+    gateway.stop();
+    for refused in [gateway.run(&["check"]), gateway.second_process()] {
+        assert!(refused.status.code() == Some(2) && refused.output.contains(ERROR), "{}", refused.output);
     }
-    assert_eq!(["ann", "bob"].map(is_denied), [false, false]);
 
-    std::fs::write(gateway.folder().join("acl"), format!("{DENY}{ALLOW}")).unwrap();
-    assert!(!gateway.run(&["reload"]).output.contains("this deny"));
-    assert_eq!(["ann", "bob"].map(is_denied), [false, true]);
+    std::fs::write(gateway.folder().join("acl"), [DENY, DEVICES].concat()).unwrap();
+    gateway.restart();
+    assert_eq!(may_publish(&gateway), [true, false]);
+}
+
+#[test]
+fn a_late_deny_that_nobody_gets_past_is_only_a_warning() {
+    let gateway = with_devices(&["ann"]);
+    std::fs::write(gateway.folder().join("acl"), [DEVICES, "deny everything user gone\n"].concat()).unwrap();
+    let done = gateway.run(&["reload"]);
+    assert!(
+        done.status.success() && done.output.contains("acl:2: this deny has no effect"),
+        "{}",
+        done.output
+    );
 }
 
 #[test]
 fn a_late_deny_that_is_moved_as_advised_keeps_its_exception() {
-    const DEVICES: &str = "allow all %u/# user *\n";
     const APPENDED: &str = "allow write +/commands/# user ann\ndeny write +/commands/#\n";
-    const NOT_AUTHORIZED: u8 = 0x87;
-    let gateway =
-        Place::new().users_stored_with(&["ann", "pump"], &[]).rules(&format!("{DEVICES}{APPENDED}")).start();
-    let may_command = |user: &str| {
-        let mut client = Login::fresh(Version::V5, user).user(user, user).open(gateway.address()).unwrap();
-        client.publish(&Message::new("pump/commands/valve", "open", 1)).unwrap() != NOT_AUTHORIZED
-    };
+    let gateway = with_devices(&["ann", "pump"]);
+    let error = refusal_of(&gateway, &[DEVICES, APPENDED]);
+    assert!(error.contains("move it above line 1 together with its exception in line 2"), "{error}");
 
-    gateway.await_line(&["acl:3: ", "move it above line 1 together with its exception in line 2"]);
-    assert_eq!(["ann", "pump"].map(may_command), [true, true]);
-
-    std::fs::write(gateway.folder().join("acl"), format!("{APPENDED}{DEVICES}")).unwrap();
+    std::fs::write(gateway.folder().join("acl"), [APPENDED, DEVICES].concat()).unwrap();
     assert!(!gateway.run(&["reload"]).output.contains("acl:"));
-    assert_eq!(["ann", "pump"].map(may_command), [true, false]);
+    assert_eq!(["ann", "pump"].map(|user| publishes(&gateway, user, "pump/commands/valve")), [true, false]);
 }
 
 #[test]
 fn a_late_deny_offers_both_places_for_the_rights_of_its_own_user() {
-    const DEVICES: &str = "allow all %u/# user *\n";
     const RIGHT: &str = "allow write +/commands/# user ann\n";
     const DENY: &str = "deny everything user ann\n";
-    const NOT_AUTHORIZED: u8 = 0x87;
-    let gateway =
-        Place::new().users_stored_with(&["ann"], &[]).rules(&[DEVICES, RIGHT, DENY].concat()).start();
-    let may_publish = |topic: &str| {
-        let mut client = Login::fresh(Version::V5, "ann").user("ann", "ann").open(gateway.address()).unwrap();
-        client.publish(&Message::new(topic, "open", 1)).unwrap() != NOT_AUTHORIZED
-    };
-
-    let warning = gateway.await_line(&["acl:3: ", "keep the rights of line 2", RIGHT.trim()]);
-    assert!(warning.contains("below the deny") && warning.contains("keep it above"), "{warning}");
-    assert!(!warning.contains("must"), "{warning}");
+    let gateway = with_devices(&["ann"]);
+    let error = refusal_of(&gateway, &[DEVICES, RIGHT, DENY]);
+    for part in ["acl:3: ", "keep the rights of line 2", RIGHT.trim(), "below the deny", "keep it above"] {
+        assert!(error.contains(part), "{part}: {error}");
+    }
+    assert!(!error.contains("must"), "{error}");
 
     for (lines, may_command) in [([DENY, DEVICES, RIGHT], false), ([RIGHT, DENY, DEVICES], true)] {
         std::fs::write(gateway.folder().join("acl"), lines.concat()).unwrap();
         assert!(!gateway.run(&["reload"]).output.contains("this deny"));
-        assert_eq!(["pump/commands/valve", "ann/level"].map(may_publish), [may_command, false]);
+        let found = ["pump/commands/valve", "ann/level"].map(|topic| publishes(&gateway, "ann", topic));
+        assert_eq!(found, [may_command, false]);
     }
+}
+
+/// A gateway with these users, and the ACL that `init` writes.
+fn with_devices(users: &[&str]) -> Gateway {
+    let (options, folder) = Place::new().users_stored_with(users, &[]).rules(DEVICES).options();
+    let gateway = options.expect_error("was not reloaded").start_in(folder);
+    gateway.status();
+    gateway
+}
+
+/// What `reload` says of an ACL with these lines, which it must refuse.
+fn refusal_of(gateway: &Gateway, lines: &[&str]) -> String {
+    std::fs::write(gateway.folder().join("acl"), lines.concat()).unwrap();
+    let refused = gateway.run(&["reload"]);
+    assert_eq!(refused.status.code(), Some(2), "{}", refused.output);
+    refused.output
+}
+
+fn publishes(gateway: &Gateway, user: &str, topic: &str) -> bool {
+    let mut client = Login::fresh(Version::V5, user).user(user, user).open(gateway.address()).unwrap();
+    client.publish(&Message::new(topic, "7", 1)).unwrap() != NOT_AUTHORIZED
 }
 
 #[test]

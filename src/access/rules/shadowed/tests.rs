@@ -158,7 +158,7 @@ fn a_slip_at_the_top_of_a_long_file_is_found() {
     }
 }
 
-fn draw_rule(random: &mut Random) -> String {
+pub(super) fn draw_rule(random: &mut Random) -> String {
     let mut pick = |choices: &'static str| {
         let choices: Vec<&str> = choices.split('|').collect();
         choices[random.below(choices.len() as u64) as usize]

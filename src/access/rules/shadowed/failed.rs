@@ -1,0 +1,223 @@
+//! Finds a *failed* `deny`: a client that can log in gets past it. An ACL with one is refused.
+//!
+//! A `deny` fails in two ways:
+//! - It never matches, and an earlier `allow` lets such a client do what it denies.
+//! - It is a *lockout*, which denies all topics to named clients, as for a stolen device. It has failed if an earlier
+//!   `allow` leaves one of them any topic, whatever else it stops. Only its exceptions may do that, such as an `allow`
+//!   that names the same user: "this, and nothing else" is written so.
+
+use super::compare::{QUEUES, has_all_actions};
+use super::{Admitted, LateDeny, Search, Shadowed, is_spared};
+use crate::rules::{Actions, NamePattern, Rule, RuleSet};
+
+impl RuleSet {
+    /// A `deny` that one of the `admitted` clients gets past. With `has_token_rules`, the rules of a client's
+    /// token follow these.
+    pub fn failed_deny(&self, has_token_rules: bool, admitted: Admitted<'_>) -> Option<Shadowed> {
+        let is_user = |name: &str| admitted.users.find(name).is_some();
+        let search = Search::new(self, has_token_rules, &is_user, Some(admitted));
+        let is_written_deny = |at: &u32| !self.rule(*at).allow && !is_spared(self.rule(*at));
+        let denies = (0..self.rules.len() as u32).rev().filter(is_written_deny);
+        let never_matches = |found: &Shadowed| {
+            found.deny.as_ref().is_some_and(|deny| deny.is_without_effect || deny.is_covered)
+        };
+
+        // Lockouts come first, so that a long file does not use up the bounds of the search before them.
+        let failed_lockout = denies.clone().find_map(|at| search.lockout(at));
+        failed_lockout.or_else(|| denies.filter_map(|at| search.deny(at)).find(never_matches))
+    }
+}
+
+impl Search<'_> {
+    fn lockout(&self, at: u32) -> Option<Shadowed> {
+        let set = self.set;
+        let deny = set.rule(at);
+        if !is_lockout(deny) {
+            return None;
+        }
+
+        let leaves_a_right = |allow: &Rule| {
+            set.overlaps(allow, deny, &deny.topic)
+                && !set.is_exception(allow, deny)
+                && self.witnesses.keeps_a_right(allow, at)
+        };
+        let by = self.allows.near(deny, &deny.topic)?.first_in(0..at, leaves_a_right)?;
+
+        let stops_the_rest = self.is_allowed_later(at, &deny.topic) || self.is_allowed_later(at, QUEUES);
+        let deny = LateDeny { is_without_effect: !stops_the_rest, ..self.move_above(by, at) };
+        Some(Shadowed { at, by_line: by.line, deny: Some(deny) })
+    }
+}
+
+fn is_lockout(rule: &Rule) -> bool {
+    let is_name = |pattern: &Option<NamePattern>| pattern.as_ref().is_some_and(|pattern| &*pattern.0 != "*");
+    let conditions = &rule.conditions;
+    let names_clients =
+        is_name(&conditions.user) || is_name(&conditions.client) || conditions.group.is_some();
+    names_clients && rule.denies_all_topics() && has_all_actions(rule.actions, Actions::ALL)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tidegate_model::Random;
+
+    use super::super::tests::draw_rule;
+    use super::*;
+    use crate::password::{SALT_BYTES, Stored};
+    use crate::{Reason, Rights, Users};
+
+    const DEVICES: &str = "allow all %u/# user *";
+
+    fn users(names: &[&str]) -> Users {
+        let hash = Stored::create(b"x", &[1; SALT_BYTES]);
+        let lines: String = names.iter().map(|name| format!("{name}:{hash}\n")).collect();
+        Users::parse(&(lines + "stolen:!")).unwrap()
+    }
+
+    fn by_password(users: &Users) -> Admitted<'_> {
+        Admitted { users, has_certificate_users: false, has_any_users: false, anonymous: false }
+    }
+
+    /// Whether the ACL is refused as it is, with `default = "allow"`, and with `acl_claim`. `;` ends a line.
+    fn refusals(text: &str, admitted: Admitted<'_>) -> [bool; 3] {
+        [(false, false), (true, false), (false, true)].map(|(default_allow, has_token_rules)| {
+            let set = RuleSet::parse("acl", &text.replace(';', "\n"), default_allow).unwrap();
+            set.failed_deny(has_token_rules, admitted).is_some()
+        })
+    }
+
+    #[test]
+    fn a_deny_that_a_user_gets_past_fails_whatever_follows_it() {
+        let users = users(&["ann", "pump"]);
+        for (first, rest) in [
+            (DEVICES, "deny everything user pump"),
+            (DEVICES, "deny all # user pump"),
+            (DEVICES, "deny everything user p*"),
+            (DEVICES, "deny everything client pump-7"),
+            (DEVICES, "deny everything group lost;group lost pump"),
+            (DEVICES, "deny all pump/# user pump"),
+            (DEVICES, "allow read public/#;deny everything user pump"),
+            ("allow all plant/# group g", "deny everything user pump;group g pump"),
+            ("deny all +/+/+", "allow all %u/# user *;deny everything user pump"),
+            ("allow all # user *", "deny write firmware/#"),
+            ("allow read #", "allow write #;deny all secret/#"),
+        ] {
+            for later in ["", "allow read # user *", "allow everything"] {
+                let text = format!("{first};{rest};{later}");
+                assert_eq!(refusals(&text, by_password(&users)), [true; 3], "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_deny_that_nobody_gets_past_is_harmless() {
+        let users = users(&["ann", "pump"]);
+        for (first, rest) in [
+            (DEVICES, "deny everything"),
+            (DEVICES, "deny write #"),
+            (DEVICES, "deny everything user stolen"),
+            (DEVICES, "deny write firmware/#"),
+            (DEVICES, "deny everything group gone;group gone stolen lost"),
+            ("allow all # user *", "deny write #"),
+            ("deny everything user pump", "allow all %u/# user *;deny everything user pump"),
+            ("allow read public/#", "deny everything anonymous"),
+            ("allow read plant/# user ann", "deny everything user ann;allow everything"),
+            ("allow subscribe #", "deny everything user ann"),
+            ("deny all #", "allow everything;deny all $queue/#"),
+        ] {
+            assert_eq!(
+                refusals(&format!("{first};{rest}"), by_password(&users)),
+                [false; 3],
+                "{first};{rest}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_deleted_user_gets_past_a_deny_with_a_token_but_not_with_a_certificate() {
+        let users = users(&["ann"]);
+        let certificates = Admitted { has_certificate_users: true, ..by_password(&users) };
+        let tokens = Admitted { has_any_users: true, ..by_password(&users) };
+        let fails = |user, admitted| refusals(&format!("{DEVICES};deny everything user {user}"), admitted)[0];
+        assert_eq!(["stolen", "unlisted"].map(|user| fails(user, certificates)), [false, true]);
+        assert_eq!(["stolen", "unlisted"].map(|user| fails(user, tokens)), [true, true]);
+    }
+
+    #[test]
+    fn a_lockout_at_the_end_of_a_long_file_fails() {
+        let users = users(&["pump"]);
+        let others: String = (0..20_000).map(|n| format!("allow all line{n}/# user u{n};")).collect();
+        let text = format!("{others}{DEVICES};deny everything user pump");
+        assert_eq!(refusals(&text, by_password(&users)), [true; 3]);
+    }
+
+    /// Asserts that user `a` may read or write only what a line of its own allows.
+    fn assert_locked_out(set: RuleSet, token: Option<&Arc<RuleSet>>, context: &str) {
+        const TOPICS: [&str; 11] =
+            ["a", "x", "a/a", "a/b", "a/c", "a/x", "a/b/c", "b/b", "x/y/z", "$queue/q", "$SYS/x"];
+        let set = Arc::new(set);
+        let own = "user a";
+        let is_own = |at| set.text(at).ends_with(own) || set.text(at).contains(&format!("{own} "));
+        for client in ["b", "c", "x", "c/+"] {
+            for listener in [None, Some("l")] {
+                let rights = Rights::at_listener(&set, Some("a"), client, token, listener);
+                for topic in TOPICS {
+                    let decisions =
+                        [(Actions::READ, rights.read(topic)), (Actions::WRITE, rights.write(topic))];
+                    for (action, decision) in decisions.into_iter().filter(|(_, it)| it.allowed) {
+                        assert!(matches!(decision.reason, Reason::Rule(rule) if !rule.in_token), "{context}");
+                        // A general line may come first, where the user's own line allows the same.
+                        let own_lines = (0..set.len() as u32).filter(|at| is_own(*at));
+                        let own_lines: Vec<_> =
+                            own_lines.map(|at| set.text(at)).filter(|it| it.starts_with("allow")).collect();
+                        let own_set = Arc::new(RuleSet::parse("own", &own_lines.join("\n"), false).unwrap());
+                        let own = Rights::at_listener(&own_set, Some("a"), client, None, listener);
+                        let own = if action == Actions::READ { own.read(topic) } else { own.write(topic) };
+                        assert!(own.allowed, "{client} keeps {action:?} for {topic}; {context}");
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_appended_lockout_leaves_its_user_no_right_or_the_file_is_refused() {
+        const ROUNDS: usize = 5000;
+        let seed = std::env::var("TIDEGATE_SEED").map_or(1, |seed| seed.parse().unwrap());
+        eprintln!("TIDEGATE_SEED={seed}");
+        let mut random = Random(seed);
+        let users = users(&["a", "b", "ab"]);
+        let token = Arc::new(RuleSet::parse("token", "allow everything", false).unwrap());
+
+        let mut refused = 0;
+        let mut loaded = 0;
+        for _ in 0..ROUNDS {
+            let lines: Vec<_> = (0..1 + random.below(8)).map(|_| draw_rule(&mut random)).collect();
+            let members = if random.one_in(2) { "a" } else { "a ab" };
+            let before = format!("group g {members}\n{}", lines.join("\n"));
+            let default_allow = random.one_in(3);
+            let token = random.one_in(3).then_some(&token);
+            let admitted = Admitted { anonymous: random.one_in(2), ..by_password(&users) };
+            let load = |text: &str| {
+                let set = RuleSet::parse("acl", text, default_allow).unwrap();
+                set.failed_deny(token.is_some(), admitted).is_none().then_some(set)
+            };
+            if load(&before).is_none() {
+                continue;
+            }
+
+            let after = before + "\ndeny everything user a";
+            match load(&after) {
+                Some(set) => {
+                    assert_locked_out(set, token, &after);
+                    loaded += 1;
+                }
+                None => refused += 1,
+            }
+        }
+        println!("{loaded} loaded, {refused} refused");
+        assert!(loaded > ROUNDS / 10 && refused > ROUNDS / 10);
+    }
+}
