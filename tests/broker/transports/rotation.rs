@@ -80,7 +80,8 @@ fn a_revoked_certificate_opens_no_connection_any_more_also_when_the_list_is_out_
     let [good, bad] =
         own.each_ref().map(|own| Tunnel::to(Far::Tls(world.mutual, world.ca.client(Some(own)))));
     let open = |client: &str, tunnel: &Tunnel| Login::fresh(Version::V5, client).open(tunnel.address());
-    let mut before = open("before", &bad).unwrap();
+    let mut stolen = open("stolen", &bad).unwrap();
+    let mut before = open("before", &good).unwrap();
     let revoked = [own[1].0.as_path()];
     for (turn, until) in [VALID_UNTIL, 2021].into_iter().enumerate() {
         world.ca.revoke(&revoked, until, &list);
@@ -96,6 +97,7 @@ fn a_revoked_certificate_opens_no_connection_any_more_also_when_the_list_is_out_
         let told = world.gateway.log().contains("a CRL is out of date");
         assert_eq!(told, until < VALID_UNTIL);
     }
+    assert!(stolen.ping().is_err(), "the first list has ended its connection");
     std::fs::write(&list, "no list").unwrap();
     world.gateway.signal_reload();
     world.gateway.await_line(&["clients.crl: contains no CRL in PEM form"]);
@@ -126,13 +128,32 @@ fn a_renewed_certificate_is_taken_up_without_a_reload() {
 }
 
 #[test]
-fn check_warns_of_two_crls_from_one_issuer_and_not_of_one_from_each() {
+fn an_appended_crl_ends_the_connection_that_it_revokes_without_a_reload() {
+    let world = World::new();
+    let own = world.ca.sign("device-7", world.folder());
+    let tunnel = Tunnel::to(Far::Tls(world.mutual, world.ca.client(Some(&own))));
+    let login = Login::fresh(Version::V5, "stolen");
+    let mut stolen = login.open(tunnel.address()).unwrap();
+
+    let [file, next] = ["clients.crl", "next.crl"].map(|name| world.folder().join(name));
+    world.ca.revoke(&[&own.0], VALID_UNTIL, &next);
+    let both = [&file, &next].map(|path| std::fs::read_to_string(path).unwrap()).concat();
+    std::fs::write(&next, both).unwrap();
+    std::fs::rename(&next, &file).unwrap();
+
+    assert_eq!(stolen.closed_because().unwrap(), Some(0x87));
+    assert!(login.open(tunnel.address()).is_err());
+    assert!(!world.gateway.run(&["check"]).output.contains("CRLs"));
+}
+
+#[test]
+fn check_warns_of_the_crls_of_two_cas_only_if_those_have_one_name() {
     let world = World::new();
     let file = world.folder().join("clients.crl");
     let next = world.folder().join("next.crl");
     let first = std::fs::read_to_string(&file).unwrap();
-    for (issuer, warns) in [(&world.ca, true), (&crate::harness::Ca::new("another"), false)] {
-        issuer.revoke(&[], VALID_UNTIL, &next);
+    for (name, warns) in [("tidegate test authority", true), ("another", false)] {
+        crate::harness::Ca::new(name).revoke(&[], VALID_UNTIL, &next);
         std::fs::write(&file, first.clone() + &std::fs::read_to_string(&next).unwrap()).unwrap();
         let said = world.gateway.run(&["check"]).output;
         assert_eq!(said.contains("CRLs"), warns, "{said}");

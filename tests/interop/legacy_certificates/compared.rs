@@ -164,6 +164,18 @@ fn mosquitto_rejects_the_devices_of_just_those_entries_that_check_warns_of() {
 }
 
 #[test]
+fn an_entry_without_a_root_for_clients_signs_no_login() {
+    assert_devices(&program(), &cases::of_outsiders());
+}
+
+#[test]
+#[ignore = "peer version"]
+fn an_entry_without_a_root_for_clients_signs_no_login_in_the_installed_mosquitto() {
+    let Some([mosquitto, _]) = tools::mosquitto() else { return };
+    assert_devices(&mosquitto, &cases::of_outsiders());
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_bridge_trusts_the_same_servers_as_mosquitto() {
     compare(assert_servers, &[cases::of_both(), cases::of_servers()].concat());

@@ -43,6 +43,16 @@ fn check_names_each_entry_that_signs_only_here() {
 }
 
 #[test]
+fn check_names_each_entry_that_signs_no_login() {
+    let files = Files::new();
+    for Case { label, trusted, .. } in cases::of_outsiders() {
+        files.write("ca.crt", "CERTIFICATE", &trusted);
+        let said = files.warnings(&listener("client_ca_file = 'ca.crt'"));
+        assert!(said.contains("signs no login") && !said.contains(SIGNS_HERE), "{label}: {said}");
+    }
+}
+
+#[test]
 fn check_names_a_device_in_a_bridges_file_but_not_what_is_trusted_on_purpose() {
     let files = Files::new();
     let root = request("root").with(CA).self_signed();

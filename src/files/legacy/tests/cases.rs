@@ -249,14 +249,39 @@ pub fn of_signers() -> Vec<Case> {
         alone("a root without a mark", request("root").with(KEY_ID)).fails("NoCa"),
         alone("an expired root", root.during(PAST)).fails("Dates"),
         alone("a root for servers", root.with(FOR_SERVERS)).fails("Purpose"),
-        below("a device of version 1", request("valve")).fails("NoCa"),
         below("an expired intermediate", middle.during(PAST)).fails("Dates"),
-        below("an intermediate for servers", middle.with(FOR_SERVERS)).fails("Purpose"),
-        below("an intermediate that may not sign", middle.with(SIGNS_DATA)).fails("Purpose"),
         below("an unknown critical extension", middle.with_critical(UNKNOWN)).fails("Extension"),
         above("below an expired root", root.during(PAST)).fails("Above"),
         above("below a root for other names", root.with(OTHER_NAMES)).fails("Above"),
         above("below a root that allows no intermediate", last_root).fails("Above"),
+    ]
+}
+
+/// Devices of version 3, and a CA file with a root for clients and one entry that signs no login by itself.
+pub fn of_outsiders() -> Vec<Case> {
+    let ca = request("root").with(CA).self_signed();
+    let middle = request("middle").with(CA);
+    let seller = middle.by(&request("seller").with(CA).self_signed());
+    let sent = request("sent").with(CA).by(&ca);
+    let listed = middle.by(&sent);
+    let no_signer = middle.with(SIGNS_DATA).by(&ca);
+    let pump = request("pump").with(NO_CA);
+    let bought = pump.by(&seller);
+    let outside = "SignerIsOutside";
+    let signed = |label, entry: Issued| case(label, &pump.by(&entry), &[&ca, &entry]).fails(outside);
+    vec![
+        case("signed by the root", &pump.by(&ca), &[&ca, &seller]),
+        case("an entry completes the chain", &pump.by(&listed), &[&ca, &listed]).sending(&sent),
+        signed("an intermediate without its root", seller.clone()),
+        signed("a root for servers", request("web").with(CA).with(FOR_SERVERS).self_signed()),
+        signed("a root without a mark", request("valve").with(KEY_ID).self_signed()),
+        signed("a device of version 1", request("valve").by(&ca)),
+        signed("an intermediate for servers", middle.with(FOR_SERVERS).by(&ca)),
+        signed("an intermediate that may not sign", no_signer.clone()),
+        case("sent, and may not sign", &pump.by(&no_signer), &[&ca, &seller])
+            .sending(&no_signer)
+            .fails(outside),
+        case("listed beside its foreign CA", &bought, &[&ca, &seller, &bought]).fails(outside),
     ]
 }
 
