@@ -24,8 +24,8 @@ new:$7$101$AeqTvLxu0XvZ6CYy$nEQoRCXQaWLx+aYouLLoHdxpTWxsgpRG+4syE94y5OYzHee8c4p6
 /// Before MQTT 5.0 return code 4, which the tests' client reads as this.
 const BAD_PASSWORD: u8 = 0x86;
 /// Return code 5.
-const NOT_AUTHORIZED: u8 = 0x87;
-const SECRET: &str = "a secret of at least thirty-two bytes";
+pub(super) const NOT_AUTHORIZED: u8 = 0x87;
+pub(super) const SECRET: &str = "a secret of at least thirty-two bytes";
 
 /// A folder for a gateway, with what it is configured by.
 pub(crate) struct Place {
@@ -72,6 +72,12 @@ impl Place {
     pub(crate) fn config(mut self, more: &str) -> Self {
         self.config += more;
         self
+    }
+
+    /// Writes `tidegate.toml`, for a command that runs without a gateway.
+    pub(crate) fn write_config(self) -> Self {
+        let config = self.config.clone();
+        self.file("tidegate.toml", &config)
     }
 
     pub(crate) fn options(self) -> (GatewayOptions, TempDir) {
@@ -465,7 +471,7 @@ fn a_session_is_not_taken_over_by_another_user() {
 }
 
 /// A token for `user` that expires in `seconds`, signed with [`SECRET`].
-fn token(user: &str, seconds: i64, more: &str) -> String {
+pub(super) fn token(user: &str, seconds: i64, more: &str) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64;
     let part = |text: &str| URL_SAFE_NO_PAD.encode(text);
     let claims = format!("{{\"sub\":\"{user}\",\"exp\":{}{more}}}", now + seconds);

@@ -15,6 +15,7 @@ mod full_disk;
 mod hostile;
 mod large_batches;
 mod large_steps;
+mod lockouts;
 mod overflow;
 mod packets;
 mod process;

@@ -65,6 +65,7 @@ const CHANGED_DEFAULTS: &[(&str, &str)] = &[
     ),
     ("limits.handshakes_max", "it is never below 100, and grows only into free memory and descriptors"),
     ("limits.login_timeout", "a longer time refuses nobody, and a silent connection gives way at a limit"),
+    ("access.default", "it is the same with an ACL; without one it never applied, and is no longer shown"),
     ("access.hash_memory_max", "a larger bound refuses nobody who was let in before"),
     (
         "durability.hold",

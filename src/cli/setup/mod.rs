@@ -10,6 +10,7 @@ mod hidden_files;
 mod in_effect;
 pub(crate) mod init;
 pub(crate) mod passwd;
+mod restrictions;
 pub(crate) mod service;
 mod topic;
 

@@ -4,10 +4,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::broker::access::{Place, passwd};
+use crate::broker::access::{Place, passwd, reload};
 use crate::harness::{
     Ca, Client, Far, Filter, Gateway, GatewayOptions, Login, Message, PATIENCE, Tunnel, Version, eventually,
-    free_port, program, write_script,
+    free_port, program, program_word, write_script,
 };
 
 const NOT_AUTHORIZED: u8 = 0x87;
@@ -126,6 +126,42 @@ fn beside_certificates_the_session_of_a_deleted_password_user_is_free_also_after
         assert_eq!(login("pump", "new").open(named.gateway.address()).is_ok(), is_deleted);
         assert!(login("valve", "new").open(named.gateway.address()).is_err(), "a certificate has no list");
     }
+}
+
+#[test]
+fn a_deleted_user_cannot_log_in_with_its_certificate_until_its_line_is_removed() {
+    let named = Named::at(Place::new().users_stored_with(&["ann", "device-7"], &[]));
+    let folder = named.gateway.folder();
+    let [stolen, other] = [0, 2].map(|kind| named.tunnel(kind));
+    let session = Login::persistent(Version::V5, "pump");
+    let mut connected = session.open(stolen.address()).unwrap();
+
+    passwd(folder, &["passwords", "-D", "device-7"], "");
+    reload(&named.gateway);
+    assert_eq!(connected.closed_because().unwrap(), Some(NOT_AUTHORIZED));
+    assert_eq!(session.ask(stolen.address()).unwrap().connack.reason, NOT_AUTHORIZED);
+    named.gateway.await_line(&["device-7 was deleted"]);
+    session.open(other.address()).expect("a replacement without a password takes over the session");
+
+    let text = fs::read_to_string(folder.join("passwords")).unwrap();
+    fs::write(folder.join("passwords"), text.replace("device-7:!\n", "")).unwrap();
+    reload(&named.gateway);
+    Login::fresh(Version::V5, "found").open(stolen.address()).unwrap();
+}
+
+#[test]
+fn the_name_of_a_deleted_user_gets_no_password_and_no_certificate() {
+    let named = Named::at(Place::new().users_stored_with(&["ann"], &[]));
+    let folder = named.gateway.folder();
+    assert!(passwd(folder, &["passwords", "-D", "device-7"], "").contains("certificates are now rejected"));
+    let line = format!(
+        "{0} cert server --new-ca --dir . localhost && ! {0} cert device device-7 --dir . && \
+         ! echo secret | {0} passwd passwords device-7",
+        program_word()
+    );
+    let done = std::process::Command::new("sh").args(["-c", &line]).current_dir(folder).output().unwrap();
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success() && said.matches("was deleted").count() == 2, "{said}");
 }
 
 #[test]

@@ -148,7 +148,7 @@ pub const SCENES: &[Scene] = &[
     (
         &["passwd users ann"],
         "echo one | tidegate passwd users ann >/dev/null; echo two | COMMAND FLAG; cat users",
-        &[("--delete", Vanishes("ann:")), ("--scram", Appears("ann:$scram"))],
+        &[("--delete", Appears("ann:!")), ("--scram", Appears("ann:$scram"))],
     ),
     (
         &["passwd users ann"],

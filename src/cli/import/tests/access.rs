@@ -163,3 +163,23 @@ fn user_names_that_become_client_ids_need_no_password_file() {
     let listeners = checked(&files(text).import(Target::Folder).unwrap()).unwrap().settings.listeners;
     assert!(listeners[0].connect_rules.has_user_as_client_id && listeners[0].trusts_user_names);
 }
+
+#[test]
+fn a_deny_that_mosquitto_never_reaches_is_imported_as_a_comment() {
+    let acl = "topic read plant/#\npattern deny +/secret\nuser ann\ntopic deny #\n";
+    let conf = Memory::new("listener 1 127.0.0.1\nallow_anonymous true\nacl_file acl").file("acl", acl);
+    let import = conf.import(Target::Folder).unwrap();
+    checked(&import).unwrap();
+    let written = &import.files.iter().find(|file| file.name == "acl").unwrap().content;
+    assert!(written.contains("as in Mosquitto: deny read,write \"+/secret\""), "{written}");
+    assert!(written.contains("\ndeny read,write \"#\" user \"ann\""), "{written}");
+}
+
+#[test]
+fn allow_anonymous_true_is_the_consent_for_clients_of_a_proxy() {
+    for option in ["protocol websockets", "enable_proxy_protocol 2"] {
+        let (_, loaded) = imported(&format!("allow_anonymous true\nlistener 1 127.0.0.1\n{option}"));
+        let listener = &loaded.settings.listeners[0];
+        assert!(listener.anonymous && !listener.is_anonymous_local, "{option}");
+    }
+}
