@@ -7,6 +7,7 @@ mod kernels;
 mod machine;
 mod manual;
 mod names;
+mod other_version;
 mod packages;
 mod piped_queues;
 mod queue_import;

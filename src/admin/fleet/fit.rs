@@ -2,7 +2,7 @@
 //!
 //! A site in lasting trouble has the longest lists, just when it is asked. So lists lose their least important
 //! entries until the answer fits, and the field `omitted` counts them by the path of their list. The JSON keeps
-//! its form, so that older command lines can read it.
+//! its form, so that it is read like a whole answer.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -155,7 +155,7 @@ fn notices(healthy: &[(&str, &Gateway)], are_listed: bool) -> Option<String> {
 }
 
 /// The key by which 0.10.0 follows 0.9.0.
-fn version_numbers(version: &str) -> Vec<u64> {
+pub fn version_numbers(version: &str) -> Vec<u64> {
     version.split(['.', '-']).map_while(|number| number.parse().ok()).collect()
 }
 

@@ -4,7 +4,7 @@
 //!
 //! Bounds: [`GATEWAYS_MAX`] gateways, each with one report.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tidegate_bridge::io::diagnose::TEST_PAYLOAD;
@@ -182,9 +182,6 @@ fn read(payload: &[u8]) -> Option<Report> {
         return None;
     }
     let mut report: Report = serde_json::from_slice(payload).ok()?;
-    // Gateways up to 0.10.0 name a client once for each cause of its rejection.
-    let mut seen = BTreeSet::new();
-    report.problems.retain(|problem| seen.insert(problem.clone()));
     report.problems.truncate(PROBLEMS_MAX);
     for problem in &mut report.problems {
         *problem = plain(problem, PROBLEM_BYTES_MAX).into_string();

@@ -27,8 +27,8 @@ pub struct Refused {
     /// When an accepted login or a change of the ACL resolved the rejection; `None`: it is unresolved.
     pub ended: Option<u64>,
     /// Whether something has changed since the last rejection that may have resolved it, such as the user's
-    /// password. `hint` then names the change. `None`: the gateway's release does not tell.
-    pub may_be_resolved: Option<bool>,
+    /// password. `hint` then names the change.
+    pub may_be_resolved: bool,
     /// The number of rejections.
     pub count: u64,
     /// What happened: a sentence.
@@ -40,8 +40,8 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// The remedy, also from a gateway that sends no steps.
+    /// The remedy that `steps` make up.
     pub fn remedy(&self) -> Remedy {
-        Remedy::received(&self.steps, &self.hint)
+        Remedy::from_steps(&self.steps)
     }
 }

@@ -88,9 +88,9 @@ impl Client {
         self.backlog.map_or(self.waiting_bytes, |backlog| backlog.own_bytes)
     }
 
-    /// The messages that are deleted with the session. `None`: the gateway is too old to count them all.
-    pub fn ends_with_session(&self) -> Option<u64> {
-        self.backlog.map(|backlog| backlog.ends_with_session)
+    /// The messages that are deleted with the session.
+    pub fn ends_with_session(&self) -> u64 {
+        self.backlog.map_or(0, |backlog| backlog.ends_with_session)
     }
 }
 
@@ -107,9 +107,8 @@ pub struct ClientBacklog {
     /// Messages that are deleted with the session: `own`, and those of each shared subscription and
     /// `auto-delete` queue that has no other member.
     pub ends_with_session: u64,
-    /// Messages for this client alone that have expired since the start; `None`: the gateway's release does not
-    /// tell.
-    pub expired: Option<u64>,
+    /// Messages for this client alone that have expired since the start.
+    pub expired: u64,
 }
 
 /// One connection of a client.
@@ -191,18 +190,16 @@ pub struct ClientDetails {
     pub user_clients: Vec<Client>,
     /// The number of other clients with that user name, listed in `user_clients` or not.
     pub user_clients_total: u64,
-    /// The states of all clients with that user name; `None`: the gateway's release does not count them.
-    pub user_states: Option<ClientStates>,
+    /// The states of all clients with that user name.
+    pub user_states: ClientStates,
     /// Whether the password file or the ACL has a user with the requested name; `None`: the caller may not
     /// learn that.
     pub is_user: Option<bool>,
     /// The clients whose IP address is the requested name, the most recently active first; at most 20.
     pub address_clients: Vec<Client>,
-    /// The number of clients with that address, listed in `address_clients` or not; `None`: the gateway's
-    /// release does not look for addresses.
-    pub address_clients_total: Option<u64>,
-    /// The states of all clients with that address; `None`: the name is no address, or the gateway's release
-    /// does not count them.
+    /// The number of clients with that address, listed in `address_clients` or not.
+    pub address_clients_total: u64,
+    /// The states of all clients with that address; `None`: the name is no address.
     pub address_states: Option<ClientStates>,
     /// The client's subscriptions.
     pub subscriptions: Vec<Subscription>,

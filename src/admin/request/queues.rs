@@ -79,7 +79,7 @@ pub struct QueueLine {
     /// The queue's name, without `$queue/`. A bridge's queue is `$bridge/<link>`.
     pub name: String,
     /// Whose queue it is. Here a dead-letter queue is a `queue` like any other named one.
-    pub kind: Option<QueueKind>,
+    pub kind: QueueKind,
     /// Messages that are queued or in flight.
     pub messages: u64,
     /// Total size of the messages in bytes.
@@ -112,10 +112,9 @@ pub struct QueueLine {
 }
 
 impl QueueLine {
-    /// The name without `$bridge/`, if this is a bridge's queue. An older gateway tells that only by the name.
+    /// The name without `$bridge/`, if this is a bridge's queue.
     pub fn of_bridge(&self) -> Option<&str> {
-        let (by_name, label) = QueueKind::parse(&self.name);
-        (self.kind.unwrap_or(by_name) == QueueKind::Bridge).then_some(label)
+        (self.kind == QueueKind::Bridge).then(|| QueueKind::parse(&self.name).1)
     }
 }
 

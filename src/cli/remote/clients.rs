@@ -17,8 +17,6 @@ use super::via_upstream::{AdminClient, RemoteArgs};
 use crate::advice::Advice;
 use crate::output::{Screen, show, show_json, show_with_verdict};
 
-/// The parameters that leave bridges out of a list of clients. An older gateway knows only the first.
-pub(crate) const WITHOUT_BRIDGES: &str = "link=false&clients_only=true";
 /// The most clients that a remote gateway is asked for: its answer has at most 64 KiB.
 const REMOTE_CLIENTS_MAX: usize = 50;
 /// Bytes of a client identifier or a user name that are shown.
@@ -41,7 +39,7 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
     let admin = args.remote.reach(&args.local.settings())?;
     let limit = if matches!(admin, AdminClient::Local(_)) { CLIENTS_LISTED_MAX } else { REMOTE_CLIENTS_MAX };
     let body =
-        admin.get(&format!("/api/v1/clients?{WITHOUT_BRIDGES}&recent=true&sort=name&limit={limit}"))?;
+        admin.get(&format!("/api/v1/clients?clients_only=true&recent=true&sort=name&limit={limit}"))?;
     if args.json {
         show_json(&body)?;
         return Ok(ExitCode::SUCCESS);
@@ -96,8 +94,7 @@ fn is_lost(client: &Client) -> bool {
 
 /// A line on the clients that are rejected and not `listed`. Empty if there are none.
 fn rejected_note(admin: &AdminClient, local: &LocalArgs, listed: &[Client]) -> anyhow::Result<String> {
-    // An older gateway fails if its remote answer is too large.
-    let Ok(body) = admin.get("/api/v1/refused") else { return Ok(String::new()) };
+    let body = admin.get("/api/v1/refused")?;
     let ClientResponse::Refused(refused) = decode::<ClientEnvelope>(&body)?.answer else {
         bail!("unexpected response from the gateway")
     };

@@ -18,6 +18,7 @@ pub(crate) mod session;
 pub(crate) mod status;
 pub(crate) mod store;
 mod store_choice;
+pub(crate) mod versions;
 pub(crate) mod via_upstream;
 pub(crate) mod watch;
 pub(crate) mod why;

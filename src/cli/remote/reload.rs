@@ -11,6 +11,7 @@ use tidegate_model::text::shell::quoted;
 use tidegate_model::text::{counted, waiting};
 use tidegate_settings::{KeySource, SettingsError};
 
+use super::versions;
 use super::via_upstream::AdminClient;
 use crate::advice::{Advice, path_word};
 use crate::flags::{self, Effect, other_file, overrides};
@@ -23,6 +24,8 @@ const UNPROCESSABLE: u16 = 422;
 /// Makes the running gateway reload its configuration, passwords, ACL and certificates.
 pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
     let socket = args.configured_socket().map_err(|error| with_invalid_file(args, error))?;
+    let admin = AdminClient::Local(socket.clone());
+    versions::remember(&admin);
     let started = lookup::started_with(&socket);
     if UnixStream::connect(&socket).is_ok() {
         flags::report(&overrides::unused_at_gateway(args, started.as_ref(), &[]), Effect::Changes)?;
@@ -38,7 +41,7 @@ pub fn reload(args: &SettingsArgs) -> anyhow::Result<ExitCode> {
                 true => "The configuration is reloaded.\n",
                 false => "Some changes need a restart.\n",
             };
-            let advice = Advice::new(args, &AdminClient::Local(socket));
+            let advice = Advice::new(args, &admin);
             show_with_verdict(&told(&report, started.as_ref(), &advice), verdict)?;
             Ok(if report.needs_restart.is_empty() {
                 ExitCode::SUCCESS

@@ -101,10 +101,8 @@ fn end(socket: &Path, name: &str, yes: bool, json: bool) -> anyhow::Result<ExitC
         bail!("there is no session \"{shown}\"; `{sudo}tidegate session list` lists them");
     };
 
-    // An older gateway counts only the session's own queue.
-    let is_member = known.subscriptions.iter().any(|one| one.filter.starts_with("$share/"));
-    let count = found.ends_with_session().or((!is_member).then_some(found.waiting));
-    if count != Some(0) && !found.connected && !yes {
+    let count = found.ends_with_session();
+    if count > 0 && !found.connected && !yes {
         let loss = loss(&shown, count, found.queued());
         if !stdin().is_terminal() {
             bail!("{loss}; add --yes to delete the session anyway");
@@ -115,26 +113,18 @@ fn end(socket: &Path, name: &str, yes: bool, json: bool) -> anyhow::Result<ExitC
         }
     }
 
-    let seen = count.unwrap_or(found.waiting);
-    let body = client::delete(socket, &format!("{path}?seen={seen}"));
+    let body = client::delete(socket, &format!("{path}?seen={count}"));
     let body = body.map_err(|error| told("the session was not deleted", error))?;
-    match (read(&body)?, count) {
+    match read(&body)? {
         _ if json => output::show_json(&body)?,
-        (ClientResponse::Ended(deleted), Some(_)) => {
-            show(&format!("Deleted the session and {}.\n", messages(deleted)))?;
-        }
-        _ => show("Deleted the session and its messages.\n")?,
+        ClientResponse::Ended(deleted) => show(&format!("Deleted the session and {}.\n", messages(deleted)))?,
+        _ => bail!("unexpected response from the gateway"),
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// What ends with the session of `client`: `count` messages if that is known, `own` of them in its own queue.
-fn loss(client: &str, count: Option<u64>, own: u64) -> String {
-    let Some(count) = count else {
-        return format!(
-            "the messages for \"{client}\" would be lost, also those of a shared subscription without another member"
-        );
-    };
+/// What ends with the session of `client`: `count` messages, `own` of them in its own queue.
+fn loss(client: &str, count: u64, own: u64) -> String {
     let queued = counted(count, "message is", "messages are");
     let loss = format!("{queued} queued for \"{client}\" and would be lost");
     match count.saturating_sub(own) {

@@ -9,6 +9,7 @@ use tidegate_admin::fleet::requester::Gateway;
 use tidegate_model::text::shell::quoted;
 
 use super::fleet::{Login, check_topic, random_id};
+use super::versions;
 use crate::SettingsArgs;
 use crate::advice::path_word;
 
@@ -91,7 +92,9 @@ impl RemoteArgs {
         };
         let broker = login.config().context("--via")?;
         let gateway = Gateway { broker, topic: self.topic.clone(), name: name.clone() };
-        Ok(AdminClient::Remote(Box::new(RemoteGateway { gateway, flags: self.flags() })))
+        let admin = AdminClient::Remote(Box::new(RemoteGateway { gateway, flags: self.flags() }));
+        versions::remember(&admin);
+        Ok(admin)
     }
 
     fn flags(&self) -> Vec<String> {

@@ -14,12 +14,16 @@ use super::table::rate;
 /// A longer name of the gateway or a bridge is shortened in its middle.
 const NAME_COLUMNS_MAX: usize = 16;
 
-/// The lines for a screen of `columns`. Only the losses take several.
-pub(super) fn lines(Snapshot { overview, rates, .. }: &Snapshot, columns: usize) -> Vec<String> {
+/// The lines for a screen of `columns`. Only another version and the losses take several.
+pub(super) fn lines(
+    Snapshot { overview, rates, other_version, .. }: &Snapshot,
+    columns: usize,
+) -> Vec<String> {
     let mut lines = vec![state(overview), figures(overview), self::rates(rates.as_ref(), overview)];
-    if let Some(losses) = overview.losses.as_deref().filter(|losses| !losses.is_empty()) {
-        let text = format!("losses since the start: {}", losses_in_words(losses));
-        lines.extend(hanging(&text, "  ", columns).lines().map(str::to_owned));
+    let losses = &overview.losses;
+    let losses = (!losses.is_empty()).then(|| format!("losses since the start: {}", losses_in_words(losses)));
+    for text in other_version.iter().chain(&losses) {
+        lines.extend(hanging(text, "  ", columns).lines().map(str::to_owned));
     }
     lines
 }
@@ -44,26 +48,18 @@ fn state(overview: &Overview) -> String {
 }
 
 fn figures(overview: &Overview) -> String {
-    let connected = overview.clients.map_or(overview.flow.devices, |clients| clients.connected);
-    let for_bridges = format!("{} for bridges", grouped(overview.flow.waiting));
-    let queued =
-        match (overview.queued.as_ref().map(|queued| queued.local().messages), overview.links.is_empty()) {
-            (Some(local), true) => format!("{} local", grouped(local)),
-            (Some(local), false) => format!("{for_bridges}, {} local", grouped(local)),
-            (None, true) => grouped(overview.flow.waiting),
-            (None, false) => for_bridges,
-        };
+    let mut queued = format!("{} local", grouped(overview.queued.local().messages));
+    if !overview.links.is_empty() {
+        queued = format!("{} for bridges, {queued}", grouped(overview.flow.waiting));
+    }
     let full = match overview.health.problems.iter().any(|problem| problem.is_disk_full()) {
         true => Some("disk full".to_owned()),
         false => overview.disk.shown_full_in_s().map(|seconds| format!("disk full in {}", span(seconds))),
     };
-    // An older gateway has no list of losses.
-    let dropped = overview.losses.is_none().then(|| format!("{} dropped", grouped(overview.flow.dropped)));
     joined([
-        Some(counted(connected, "client", "clients")),
+        Some(counted(overview.clients.connected, "client", "clients")),
         Some(format!("queued copies: {queued}")),
         full,
-        dropped,
         Some(format!("RAM {}", bytes(overview.process.memory_bytes))),
     ])
 }
@@ -73,8 +69,8 @@ fn rates(rates: Option<&Rates>, overview: &Overview) -> String {
     let out = if overview.links.is_empty() { "delivered" } else { "forwarded" };
     let growth = Some(rates.waiting).filter(|growth| growth.abs() >= 0.05);
     let parts = joined([
-        rates.received.map(|per_s| format!("in {}/s", rate(per_s))),
-        rates.sent.map(|per_s| format!("{out} {}/s", rate(per_s))),
+        Some(format!("in {}/s", rate(rates.received))),
+        Some(format!("{out} {}/s", rate(rates.sent))),
         growth.map(|per_s| format!("queued {}{}/s", if per_s > 0.0 { "+" } else { "-" }, rate(per_s.abs()))),
         Some(format!("cpu {:.1} %", rates.cpu_percent)),
         Some(format!("disk {}/s", bytes(rates.written.max(0.0) as u64))),

@@ -20,9 +20,9 @@ use tidegate_model::text::url::encode_segment;
 use super::app::{Subject, TopAction};
 use super::views::View;
 use crate::advice::Advice;
-use crate::remote::clients::WITHOUT_BRIDGES;
 use crate::remote::decode;
 use crate::remote::queue::list;
+use crate::remote::versions::Version;
 use crate::remote::via_upstream::AdminClient;
 use crate::remote::why;
 use crate::text::counted;
@@ -54,6 +54,8 @@ pub struct Snapshot {
     pub unlisted: u64,
     /// How commands reach this gateway.
     pub advice: Advice,
+    /// The line on a gateway of another version than this command.
+    pub other_version: Option<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -74,10 +76,10 @@ pub enum List {
 pub struct Rates {
     /// The time that all the rates span.
     pub seconds: f64,
-    /// Messages from clients. `None`: the gateway is too old to tell.
-    pub received: Option<f64>,
+    /// Messages from clients.
+    pub received: f64,
     /// Messages to central brokers; without a bridge, to clients.
-    pub sent: Option<f64>,
+    pub sent: f64,
     /// The growth of the backlog in messages; negative while it drains.
     pub waiting: f64,
     /// Percent of one core.
@@ -89,8 +91,8 @@ pub struct Rates {
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     at: u64,
-    received: Option<u64>,
-    sent: Option<u64>,
+    received: u64,
+    sent: u64,
     waiting: u64,
     cpu_ms: u64,
     written: u64,
@@ -104,11 +106,10 @@ impl RateWindow {
     /// Adds a sample and returns the rates since the oldest one; `None` until there are two.
     pub(crate) fn rates(&mut self, overview: &Overview) -> Option<Rates> {
         let forwarded = overview.bridges.iter().map(|bridge| bridge.ledger.forwarded()).sum();
-        let delivered = overview.clients.map(|clients| clients.delivered);
         let now = Sample {
             at: overview.now,
-            received: overview.clients.map(|clients| clients.received.iter().sum()),
-            sent: if overview.links.is_empty() { delivered } else { Some(forwarded) },
+            received: overview.clients.received.iter().sum(),
+            sent: if overview.links.is_empty() { overview.clients.delivered } else { forwarded },
             waiting: overview.flow.waiting,
             cpu_ms: overview.process.cpu_ms,
             written: overview.process.written_bytes,
@@ -129,8 +130,8 @@ impl RateWindow {
         let per_s = |(now, then): (u64, u64)| (now as f64 - then as f64) / seconds;
         Some(Rates {
             seconds,
-            received: now.received.zip(oldest.received).map(per_s),
-            sent: now.sent.zip(oldest.sent).map(per_s),
+            received: per_s((now.received, oldest.received)),
+            sent: per_s((now.sent, oldest.sent)),
             waiting: per_s((now.waiting, oldest.waiting)),
             cpu_percent: per_s((now.cpu_ms, oldest.cpu_ms)) / 10.0,
             written: per_s((now.written, oldest.written)),
@@ -153,9 +154,6 @@ impl QueueCounters {
         let per_s = |now: u64, then: u64| now.saturating_sub(then) as f64 / seconds;
         let mut counted = HashMap::new();
         for queue in queues {
-            // The rates of an older gateway span another time than the screen names.
-            queue.in_per_s = None;
-            queue.out_per_s = None;
             let Some(activity) = queue.activity else { continue };
             let before = if seconds > 0.0 { self.queues.get(&queue.name) } else { None };
             queue.in_per_s = before.map(|(enqueued, _)| per_s(activity.enqueued, *enqueued));
@@ -202,7 +200,7 @@ impl Source {
                 let sort = query.sort;
                 let find = encode_segment(&query.find);
                 let limit = query.rows;
-                let path = format!("/api/v1/clients?{WITHOUT_BRIDGES}&sort={sort}&find={find}&limit={limit}");
+                let path = format!("/api/v1/clients?clients_only=true&sort={sort}&find={find}&limit={limit}");
                 let ClientEnvelope { total, answer: ClientResponse::Clients(clients), .. } =
                     self.get(&path)?
                 else {
@@ -234,6 +232,7 @@ impl Source {
         };
         Ok(Snapshot {
             rates: self.history.rates(&overview),
+            other_version: Version::of(&overview.gateway).difference(&self.admin),
             overview,
             list,
             unlisted,

@@ -30,11 +30,12 @@ fn snapshot() -> Snapshot {
         overview: Overview {
             now: 33_302_000,
             gateway: GatewayView { id: "gateway-17".into(), ..GatewayView::default() },
-            flow: Flow { waiting: 48_210, devices: 2, ..Flow::default() },
+            flow: Flow { waiting: 48_210, ..Flow::default() },
+            clients: ClientsView { connected: 2, ..ClientsView::default() },
             links: vec![link],
             ..Overview::default()
         },
-        rates: Some(Rates { seconds: 9.0, received: Some(4.3), waiting: 4.1, ..Rates::default() }),
+        rates: Some(Rates { seconds: 9.0, received: 4.3, waiting: 4.1, ..Rates::default() }),
         list: List::Devices(vec![device("plc", 1.2), away, device("\u{1b}[31mzigbee", 1.9)]),
         ..Snapshot::default()
     }
@@ -56,7 +57,7 @@ fn the_first_lines_say_how_the_gateway_is_and_the_busiest_device_comes_first() {
     let lines: Vec<&str> = shown.lines().collect();
     assert_eq!(lines[0], "gateway-17  bridge dc offline for 9 h 15 min  09:15:02 UTC");
     assert!(lines[1].starts_with("2 clients  queued copies: 48,210 for bridges"), "{shown}");
-    assert!(lines[2].starts_with("last 9 s: in 4.3/s  queued +4.1/s"), "{shown}");
+    assert!(lines[2].starts_with("last 9 s: in 4.3/s  forwarded 0/s  queued +4.1/s"), "{shown}");
     assert!(lines[4].starts_with("CLIENT") && lines[4].ends_with("LAST"), "{shown}");
     assert!(lines[5].starts_with("?[31mzigbee") && lines[6].starts_with("plc"), "{shown}");
 }
@@ -207,15 +208,15 @@ fn rates_are_the_difference_of_two_looks() {
     let at = |now, waiting, cpu_ms, written_bytes, received| Overview {
         now,
         flow: Flow { waiting, ..Flow::default() },
-        clients: Some(ClientsView { received: [received, 0, 0], ..ClientsView::default() }),
+        clients: ClientsView { received: [received, 0, 0], ..ClientsView::default() },
         process: ProcessView { cpu_ms, written_bytes, ..ProcessView::default() },
         ..Overview::default()
     };
     let mut history = RateWindow::default();
     assert_eq!(history.rates(&at(1000, 10, 100, 0, 500)), None);
 
-    let (received, sent) = (Some(3.0), Some(0.0));
-    let rates = Rates { seconds: 2.0, received, sent, waiting: -2.0, cpu_percent: 1.0, written: 500.0 };
+    let rates =
+        Rates { seconds: 2.0, received: 3.0, sent: 0.0, waiting: -2.0, cpu_percent: 1.0, written: 500.0 };
     assert_eq!(history.rates(&at(3000, 6, 120, 1000, 506)), Some(rates));
     assert_eq!(history.rates(&at(4000, 6, 5, 0, 0)), None, "it was started anew");
 }

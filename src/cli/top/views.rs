@@ -230,7 +230,7 @@ fn refused(refused: &Refused, now: u64) -> Row {
 /// The messages that are queued for one central broker: all of its bridge's, if that has no other.
 fn queued_for(link: &LinkView, overview: &Overview) -> u64 {
     let bridge = overview.bridges.iter().find(|bridge| bridge.name == link.name);
-    bridge.map_or(link.waiting, |bridge| overview.queued_for(bridge))
+    bridge.map_or(link.waiting, |bridge| bridge.queued())
 }
 
 fn link(link: &LinkView, overview: &Overview) -> Row {
@@ -300,17 +300,14 @@ pub fn action(snapshot: &Snapshot, subject: &str, key: char) -> Option<(TopActio
     match (&snapshot.list, key) {
         (List::Devices(clients), 'd') => {
             let client = clients.iter().find(|client| client.client == subject)?;
-            let lost = match client.ends_with_session() {
-                Some(count) => counted(count, "queued message", "queued messages"),
-                None => "all its queued messages".to_owned(),
-            };
+            let seen = client.ends_with_session();
+            let lost = counted(seen, "queued message", "queued messages");
             if client.connected {
                 let session = if client.kept { "is kept".to_owned() } else { format!("ends, with {lost}") };
                 let question = format!("Disconnect {shown}? Its session {session}.");
                 return Some((TopAction::Disconnect(subject.to_owned()), question));
             }
             let question = format!("Delete the session of {shown} and {lost}?");
-            let seen = client.ends_with_session().unwrap_or(client.waiting);
             Some((TopAction::End(subject.to_owned(), seen), question))
         }
         (List::Links, 'r') => Some((TopAction::Retry(subject.to_owned()), format!("Reconnect {shown} now?"))),

@@ -201,7 +201,7 @@ pub fn refused(hub: &Hub, names: UserNames, wanted: impl Fn(&Entry) -> bool) -> 
             first: hub.broker().calendar().date(entry.first).0,
             last: hub.broker().calendar().date(entry.last).0,
             ended: entry.ended.map(|at| hub.broker().calendar().date(at).0),
-            may_be_resolved: Some(entry.change.is_some()),
+            may_be_resolved: entry.change.is_some(),
             count: entry.count,
             text: entry.text(),
             hint: remedy.to_string(),
@@ -366,7 +366,7 @@ fn wait_code(wait: WaitsFor) -> &'static str {
 
 fn backlog(backlog: SessionBacklog) -> ClientBacklog {
     let SessionBacklog { own, own_bytes, shared, ends_with_session, expired } = backlog;
-    ClientBacklog { own, own_bytes, shared, ends_with_session, expired: Some(expired) }
+    ClientBacklog { own, own_bytes, shared, ends_with_session, expired }
 }
 
 /// The IP address of a connection; `None` for a Unix socket.
@@ -440,14 +440,14 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now:
             .collect(),
         user_clients: listed(hub, listeners, &of_user, names, now),
         user_clients_total: of_user.total,
-        user_states: Some(user_states),
+        user_states,
         address_states,
         is_user: (names == UserNames::All).then(|| hub.logins().known_users().lists(name)),
         address_clients: at_address
             .iter()
             .flat_map(|page| listed(hub, listeners, page, names, now))
             .collect(),
-        address_clients_total: Some(at_address.as_ref().map_or(0, |page| page.total)),
+        address_clients_total: at_address.as_ref().map_or(0, |page| page.total),
         subscriptions: subscriptions.collect(),
         allowed_by_default: rules.as_ref().is_none_or(|(_, default)| *default),
         rules: rules.map(|(rules, _)| rules),

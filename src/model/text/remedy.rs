@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::shell::{self, CLAUSE_ENDS, END_OF_FLAGS};
+use super::shell::{self, CLAUSE_ENDS};
 
 /// The steps against one problem, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,12 +71,12 @@ impl Remedy {
         self
     }
 
-    /// The remedy in an answer of a gateway. Up to 0.10.0, a gateway sends only the `hint`.
-    pub fn received(steps: &[RemedyStep], hint: &str) -> Self {
-        if steps.is_empty() { Self::from_prose(hint) } else { Self { steps: steps.to_vec() } }
+    /// The remedy with the `steps` of a gateway's answer.
+    pub fn from_steps(steps: &[RemedyStep]) -> Self {
+        Self { steps: steps.to_vec() }
     }
 
-    /// Finds the steps in a line that exists only as prose: one of the log, or the hint of an older gateway.
+    /// Finds the steps in a line that exists only as prose, such as one of the log.
     pub fn from_prose(line: &str) -> Self {
         let words = shell::words(line);
         let mut remedy = Self::new();
@@ -118,23 +118,15 @@ impl<T: Into<String>> From<T> for Remedy {
 }
 
 /// One line of prose. A command at its end has no full stop, which would be pasted with it.
-///
-/// Command lines up to 0.10.0 search this line, and give each `tidegate` command the flags of this gateway and
-/// its [`END_OF_FLAGS`]. So that mark is left out, and a command for another gateway is a quotation, which they
-/// skip.
 impl fmt::Display for Remedy {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "";
         for step in &self.steps {
             write!(out, "{separator}{}", step.text)?;
             separator = if step.command.is_some() { ". " } else { " " };
-            let Some(command) = &step.command else { continue };
-
-            let mut words = shell::words(command);
-            words.retain(|word| *word != END_OF_FLAGS);
-            let is_elsewhere = step.place == Some(CommandPlace::Elsewhere);
-            let quote = if is_elsewhere && words.first() == Some(&"tidegate") { "\"" } else { "" };
-            write!(out, ": {quote}{}{quote}", words.join(" "))?;
+            if let Some(command) = &step.command {
+                write!(out, ": {command}")?;
+            }
         }
         Ok(())
     }
@@ -159,13 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn prose_offers_no_command_that_is_for_another_gateway() {
-        let remedy = Remedy::new().run_elsewhere("There", "tidegate status").run("Here", "tidegate check");
-        assert_eq!(commands(&Remedy::from_prose(&remedy.to_string())), ["tidegate check"]);
+    fn a_command_stands_in_the_prose_as_it_is_to_be_pasted() {
+        let remedy = Remedy::new().run_elsewhere("There", "tidegate session end '--yes'");
+        assert_eq!(remedy.to_string(), "There: tidegate session end -- '--yes'");
     }
 
     #[test]
-    fn the_hints_of_older_gateways_keep_their_commands() {
+    fn only_commands_for_this_gateway_are_found_in_prose() {
         for (hint, found) in [
             ("Edit it and run tidegate reload, or wait.", &["tidegate reload"][..]),
             ("See the memory (tidegate check). Or: tidegate why", &["tidegate check", "tidegate why"]),
@@ -173,7 +165,7 @@ mod tests {
             ("To set one up, run tidegate init --unpacker in the datacenter.", &[]),
             ("Add filter = \"a: tidegate queue purge dc. b\" to it.", &[]),
         ] {
-            assert_eq!(commands(&Remedy::received(&[], hint)), found);
+            assert_eq!(commands(&Remedy::from_prose(hint)), found);
         }
     }
 }

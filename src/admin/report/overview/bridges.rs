@@ -27,7 +27,7 @@ pub struct BridgeView {
     /// Whether the bridge has a `pack` key.
     pub sends_packs: bool,
     /// Messages in the named queues that the bridge forwards. The ledger counts them only as they leave.
-    pub jobs: Option<u64>,
+    pub jobs: u64,
     /// How several central brokers share the bridge's topics. `None`: it has one.
     pub sharding: Option<UpstreamsStatus>,
     /// Time until the bridge resends all retained messages. `None`: no such resend is waiting.
@@ -45,10 +45,15 @@ impl BridgeView {
             drain_s: if bridge.backlog() > 0 { change.and_then(|change| change.drain_s()) } else { None },
             usage: usage::of_bridge(status, &bridge.name),
             sends_packs: status.links_of(&bridge.name).any(|link| link.progress.pack.is_some()),
-            jobs: Some(bridge.waiting_jobs()),
+            jobs: bridge.waiting_jobs(),
             sharding: status.upstreams.iter().find(|sharding| sharding.bridge == bridge.name).cloned(),
             retained_resend_ms: bridge.retained_resend_ms,
         }
+    }
+
+    /// The messages that are queued for the bridge, in its own queues and in the named queues that it forwards.
+    pub fn queued(&self) -> u64 {
+        self.ledger.waiting + self.jobs
     }
 }
 
@@ -75,7 +80,7 @@ pub struct LinkView {
     /// Estimated seconds for the backlog to drain, once the bridge is connected.
     pub drain_s: Option<u64>,
     /// Counters of the connection, and remarks on it.
-    pub activity: Option<LinkActivity>,
+    pub activity: LinkActivity,
 }
 
 impl LinkView {
@@ -134,14 +139,5 @@ impl Overview {
     /// The connections of a bridge; none if it was removed.
     pub fn links_of<'a>(&'a self, bridge: &'a BridgeView) -> impl Iterator<Item = &'a LinkView> + Clone {
         self.links.iter().filter(|link| link.name.split('/').next() == Some(bridge.name.as_str()))
-    }
-
-    /// The messages that are queued for a bridge, in its own queues and in the named queues that it forwards.
-    pub fn queued_for(&self, bridge: &BridgeView) -> u64 {
-        match bridge.jobs {
-            Some(jobs) => bridge.ledger.waiting + jobs,
-            // An older gateway counts the jobs only with each connection.
-            None => self.links_of(bridge).map(|link| link.waiting).fold(bridge.ledger.waiting, u64::max),
-        }
     }
 }

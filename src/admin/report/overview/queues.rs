@@ -65,7 +65,7 @@ pub struct QueueActivity {
     /// Messages that were added, with the `restored` ones.
     pub enqueued: u64,
     /// Messages that the queue already held at the start.
-    pub restored: Option<u64>,
+    pub restored: u64,
     /// Messages that consumers took.
     pub taken: u64,
     /// Messages that consumers rejected permanently, or that were redelivered too often.
@@ -161,7 +161,7 @@ impl QueueView {
             && let Some(link) = link
         {
             // The link also counts the jobs of named queues.
-            activity.in_flight = link.activity.as_ref().map_or(0, |link| link.in_flight.min(self.messages));
+            activity.in_flight = link.activity.in_flight.min(self.messages);
             activity.connected = u64::from(!link.is_offline());
             activity.offline = u64::from(link.is_offline());
         }

@@ -353,7 +353,7 @@ impl Watch {
             next_try_ms: link.next_attempt.map(|at| at.saturating_sub(now)),
             waiting: link.queue_messages,
             drain_s: if link.queue_messages > 0 { drain } else { None },
-            activity: Some(LinkActivity::new(link, last_outage.map(|outage| outage.duration_ms))),
+            activity: LinkActivity::new(link, last_outage.map(|outage| outage.duration_ms)),
         }
     }
 

@@ -7,7 +7,7 @@ use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::{counted, messages};
 
 use super::CommonArgs;
-use super::search::{FilterArgs, OlderGateway};
+use super::search::FilterArgs;
 
 /// The result of a count.
 #[derive(Debug, Default)]
@@ -22,12 +22,11 @@ pub(super) struct Count {
 }
 
 impl CommonArgs {
-    /// `None`: the gateway is older, and cannot count.
-    pub(super) fn count(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<Option<Count>> {
+    pub(super) fn count(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<Count> {
         let mut count: Option<Count> = None;
         let mut searched = 0;
         let mut progress = ProgressLine::default();
-        let result = self.each_part(&filter.matching_path("count", queue), false, |part| {
+        self.each_part(&filter.path("count", queue), false, |part| {
             let step = part.counted.context("unexpected response from the gateway")?;
             let count =
                 count.get_or_insert(Count { total: step.total, snapshot: step.snapshot, ..Count::default() });
@@ -41,12 +40,8 @@ impl CommonArgs {
                 progress.show(&format!("Counting: {matches} in {} of {total}", grouped(searched)));
             }
             Ok(true)
-        });
-
-        match result {
-            Err(error) if error.is::<OlderGateway>() => Ok(None),
-            result => result.map(|()| count),
-        }
+        })?;
+        Ok(count.unwrap_or_default())
     }
 }
 

@@ -38,10 +38,7 @@ pub(crate) fn longest(admin: &AdminClient, most: usize) -> anyhow::Result<QueueL
 
 /// The queues that a user may mean by `name`. Several kinds of queue can have the same one.
 pub(crate) fn called(admin: &AdminClient, name: &str) -> anyhow::Result<Vec<QueueView>> {
-    let mut queues = fetch(admin, usize::MAX, &format!("&name={}", encode_segment(name)))?.queues;
-    // An older gateway ignores the name.
-    queues.retain(|queue| queue.queue_kind().is_called(queue.label(), name));
-    Ok(queues)
+    Ok(fetch(admin, usize::MAX, &format!("&name={}", encode_segment(name)))?.queues)
 }
 
 fn fetch(admin: &AdminClient, most: usize, condition: &str) -> anyhow::Result<QueueList> {
@@ -49,8 +46,8 @@ fn fetch(admin: &AdminClient, most: usize, condition: &str) -> anyhow::Result<Qu
     let limit = limit.min(most);
     match admin.get(&format!("/api/v1/queues?merged=true&sort=messages&limit={limit}{condition}")) {
         Ok(body) => decode(&body),
-        // An older gateway does not give the list from afar, and very long names make it too large.
-        Err(ClientError::Refused { code: 403 | 413, .. }) => {
+        // Very long names can make a remote answer too large.
+        Err(ClientError::Refused { code: 413, .. }) => {
             let overview: Overview = decode(&admin.get("/api/v1/overview?history=0")?)?;
             Ok(QueueList { queues: overview.queues, total: overview.queues_total, empty: None })
         }
@@ -136,13 +133,7 @@ pub(crate) fn shown_name(queue: &QueueView, all: &[QueueView]) -> String {
         other.name == label
             || (comes_last && other.kind != queue.kind && other.queue_kind().is_called(other.label(), label))
     };
-    let name = if all.iter().any(takes_label) { &queue.name } else { label };
-
-    // An older gateway lists each priority of a bridge, and the bridge's name alone would claim all of them.
-    let is_priority =
-        |other: &QueueView| other.name.strip_prefix(&queue.name).is_some_and(|it| it.starts_with(':'));
-    let has_siblings = queue.queue_kind() == QueueKind::Bridge && all.iter().any(is_priority);
-    if has_siblings { format!("{name}:normal") } else { name.to_owned() }
+    if all.iter().any(takes_label) { queue.name.clone() } else { label.to_owned() }
 }
 
 /// Who takes from the queue, for a column: their number, or the state of the only one that it can have.
@@ -159,7 +150,7 @@ pub(crate) fn consumers(queue: &QueueView) -> String {
     }
 }
 
-/// Who takes from the queue, in words. `None`: the gateway is too old to tell.
+/// Who takes from the queue, in words. `None`: the list was not merged by owner, so it does not tell.
 pub(crate) fn consumers_in_words(queue: &QueueView) -> Option<String> {
     let activity = queue.activity?;
     if matches!(queue.queue_kind(), QueueKind::Bridge | QueueKind::Session) {
@@ -204,16 +195,11 @@ pub(crate) fn details(queue: &QueueView) -> String {
         return out;
     }
 
-    let added = grouped(activity.enqueued.saturating_sub(activity.restored.unwrap_or(0)));
-    out += &match activity.restored {
-        Some(0) => format!("  added      {added} since the gateway started\n"),
-        Some(kept) => format!(
-            "  kept       {} from before the start\n  added      {added} since the gateway started\n",
-            grouped(kept)
-        ),
-        // An older gateway has only the sum.
-        None => format!("  added      {added}, with what it held when the gateway started\n"),
-    };
+    if activity.restored > 0 {
+        out += &format!("  kept       {} from before the start\n", grouped(activity.restored));
+    }
+    let added = grouped(activity.enqueued.saturating_sub(activity.restored));
+    out += &format!("  added      {added} since the gateway started\n");
     out += &format!("  delivered  {}\n", grouped(activity.taken));
     let rare = [
         ("rejected", activity.rejected, " by consumers, or redelivered too often"),
@@ -247,12 +233,6 @@ mod tests {
     fn only_empty_sessions_are_no_list() {
         let list = QueueList { queues: vec![queue("$client/b", "client", 0)], total: 1, empty: Some(1) };
         assert_eq!(list.table(80), "No queue holds messages.\n");
-    }
-
-    #[test]
-    fn the_normal_queue_of_an_older_gateway_is_not_named_like_its_whole_bridge() {
-        let all = [queue("$bridge/dc", "link", 60), queue("$bridge/dc:high", "link", 6)];
-        assert_eq!(all.each_ref().map(|queue| shown_name(queue, &all)), ["dc:normal", "dc:high"]);
     }
 
     #[test]

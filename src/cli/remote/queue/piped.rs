@@ -5,7 +5,6 @@
 //! connection. So the figures of each owner's merged queue are divided among its rows. JSON keeps the former.
 
 use anyhow::bail;
-use tidegate_admin::client::ClientError;
 use tidegate_admin::report::overview::QueueView;
 use tidegate_admin::request::queues::{QueueLine, QueueResponse};
 use tidegate_model::Priority;
@@ -31,11 +30,11 @@ impl CommonArgs {
         }
 
         let admin = self.reach()?;
-        let mut views = unless_too_old(list::longest(&admin, usize::MAX).map(|all| all.queues))?;
+        let mut views = list::longest(&admin, usize::MAX)?.queues;
         // Many sessions with a backlog can push a bridge out of that list.
         for bridge in rows.iter().filter(|row| row.of_bridge().is_some()).map(owner) {
             if views.iter().all(|view| view.name != bridge) {
-                views.extend(unless_too_old(list::called(&admin, bridge))?);
+                views.extend(list::called(&admin, bridge)?);
             }
         }
         adjust(&mut rows, &views, &admin)?;
@@ -54,7 +53,7 @@ impl CommonArgs {
         let mut views: Vec<QueueView> = Vec::new();
         for owner in named.iter().map(owner) {
             if views.iter().all(|view| view.name != owner) {
-                views.extend(unless_too_old(list::called(&admin, owner))?);
+                views.extend(list::called(&admin, owner)?);
             }
         }
         adjust(&mut rows, &views, &admin)?;
@@ -67,20 +66,10 @@ pub(super) fn rows_of(answer: QueueResponse) -> anyhow::Result<Vec<QueueLine>> {
     Ok(rows)
 }
 
-/// No queues, if the gateway is too old to list them in this way. Its rows then stay as they are.
-fn unless_too_old(queues: anyhow::Result<Vec<QueueView>>) -> anyhow::Result<Vec<QueueView>> {
-    match queues {
-        Err(error) if matches!(error.downcast_ref(), Some(ClientError::Refused { code: 403 | 404, .. })) => {
-            Ok(Vec::new())
-        }
-        other => other,
-    }
-}
-
 /// Gives the `rows` the figures of their owners among `views`.
 fn adjust(rows: &mut [QueueLine], views: &[QueueView], admin: &AdminClient) -> anyhow::Result<()> {
     let has_priorities = rows.iter().any(|row| priority(row) != Priority::Normal);
-    let in_memory = if has_priorities { unless_too_old(memory_queues(admin))? } else { Vec::new() };
+    let in_memory = if has_priorities { memory_queues(admin)? } else { Vec::new() };
 
     for view in views.iter().filter(|view| !view.queue_kind().is_of_subscribers()) {
         let mut own: Vec<&mut QueueLine> = rows.iter_mut().filter(|row| owner(row) == view.name).collect();
@@ -99,7 +88,7 @@ fn memory_queues(admin: &AdminClient) -> anyhow::Result<Vec<QueueView>> {
 /// Divides the figures of `whole` among the `rows` of its priorities. `in_memory` has their queues for `memory`
 /// topics.
 fn divide(whole: &QueueView, rows: &mut [&mut QueueLine], in_memory: &[QueueView]) {
-    // An older gateway does not merge queues.
+    // A remote list that was too large has given way to the overview's, which is not merged.
     let Some(activity) = whole.activity else { return };
 
     let mut messages = whole.messages;
@@ -143,7 +132,7 @@ fn split(row: &QueueLine) -> Option<(&str, Priority)> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_admin::report::overview::QueueActivity;
+    use tidegate_admin::report::overview::{QueueActivity, QueueKind};
 
     use super::*;
 
@@ -151,6 +140,7 @@ mod tests {
     fn the_rows_of_a_bridge_add_up_to_its_merged_queue() {
         let row = |name: &str, messages| QueueLine {
             name: name.into(),
+            kind: QueueKind::Bridge,
             messages,
             under_way: messages,
             ..QueueLine::default()

@@ -6,13 +6,12 @@ use std::process::ExitCode;
 use anyhow::bail;
 use tidegate_admin::Overview;
 use tidegate_admin::request::queues::QueueLine;
-use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{messages, name};
 
 use super::count::Count;
-use super::search::{FilterArgs, OlderGateway};
+use super::search::FilterArgs;
 use super::{CommonArgs, line_of, show};
 use crate::remote::decode;
 use crate::{output, say};
@@ -21,25 +20,24 @@ impl CommonArgs {
     /// Deletes messages. Without a terminal, or with `yes`, it does not ask.
     pub(super) fn purge(&self, queue: &str, filter: &FilterArgs, yes: bool) -> anyhow::Result<ExitCode> {
         self.socket()?;
-        let purge_uncounted = || self.work_on("Deleted", &filter.path("purge", queue), || None);
+        let path = filter.path("purge", queue);
         let is_on_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
         if yes || self.json || !is_on_terminal {
-            return purge_uncounted();
+            return self.work_on("Deleted", &path, || None);
         }
 
         let lines = self.lines_to_purge(queue)?;
         let count = self.count(queue, filter)?;
-        let question = match &count {
-            // If their file came back before the answer, messages would go that were not counted.
-            Some(Count { missing: Some(missing), .. }) => bail!("nothing was deleted, since {missing}"),
-            Some(Count { matches: 0, total, .. }) => {
-                say(&format!("no match among {}, so nothing was deleted\n", messages(*total)))?;
-                return Ok(ExitCode::SUCCESS);
-            }
-            Some(count) => self.counted_question(queue, count)?,
-            None if filter.has_topic_filter() => bail!(OlderGateway),
-            None => uncounted_question(queue, filter, &lines),
-        };
+        // If their file came back before the answer, messages would go that were not counted.
+        if let Some(missing) = &count.missing {
+            bail!("nothing was deleted, since {missing}");
+        }
+        if count.matches == 0 {
+            say(&format!("no match among {}, so nothing was deleted\n", messages(count.total)))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+
+        let question = self.question(queue, &count)?;
         if lines.len() > 1 {
             output::note(&show::queues(&lines, output::columns()));
         }
@@ -48,8 +46,6 @@ impl CommonArgs {
             return Ok(ExitCode::SUCCESS);
         }
 
-        let Some(count) = count else { return purge_uncounted() };
-        let path = filter.matching_path("purge", queue);
         self.work_on("Deleted", &format!("{path}&snapshot={}", encode_segment(&count.snapshot)), || None)
     }
 
@@ -65,7 +61,7 @@ impl CommonArgs {
         Ok(lines)
     }
 
-    fn counted_question(&self, queue: &str, count: &Count) -> anyhow::Result<String> {
+    fn question(&self, queue: &str, count: &Count) -> anyhow::Result<String> {
         let overview: Overview = decode(&self.reach()?.get("/api/v1/overview?history=0")?)?;
         Ok(format!(
             "Permanently delete {} of {} in \"{}\" on the gateway \"{}\"?",
@@ -75,15 +71,4 @@ impl CommonArgs {
             name(&overview.gateway.name)
         ))
     }
-}
-
-/// The question at an older gateway.
-fn uncounted_question(queue: &str, filter: &FilterArgs, lines: &[QueueLine]) -> String {
-    let waiting: u64 = lines.iter().map(|line| line.messages).sum();
-    let scope = match (filter.is_all(), queue.ends_with(UNMATCHED_SUFFIX)) {
-        (true, false) => "",
-        (true, true) => "those without a rule among the ",
-        (false, _) => "the matches among the ",
-    };
-    format!("Permanently delete {scope}{} in \"{}\"?", messages(waiting), name(queue))
 }

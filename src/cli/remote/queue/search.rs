@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use clap::Args;
 use tidegate_admin::client::ClientError;
 use tidegate_admin::request::conditions::{ConditionError, Conditions};
@@ -38,21 +38,9 @@ pub(crate) struct FilterArgs {
     until: Option<String>,
 }
 
-/// The running gateway has no routes below `/queues/matching/`.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the running gateway is older than this command, and cannot select by --filter: restart it with this \
-     version, or use --where \"topic = 'TOPIC'\""
-)]
-pub(super) struct OlderGateway;
-
 impl FilterArgs {
     pub(super) fn is_all(&self) -> bool {
         self.given().next().is_none()
-    }
-
-    pub(super) fn has_topic_filter(&self) -> bool {
-        self.filter.is_some()
     }
 
     /// Checks the filter before any request is sent, and prints what is wrong. Returns whether the command may
@@ -86,23 +74,10 @@ impl FilterArgs {
         self.given().map(|(name, value)| format!(" --{name} {}", quoted(value))).collect()
     }
 
-    /// The request to `search`, `purge` or `move` the selected messages of a queue. An older gateway would
-    /// ignore a topic filter, so that goes to a route which it lacks.
+    /// The request to `search`, `count`, `purge` or `move` the selected messages of a queue.
     pub(super) fn path(&self, verb: &str, queue: &str) -> String {
-        match self.filter {
-            Some(_) => self.matching_path(verb, queue),
-            None => format!("/queues/{verb}?{}", self.query(queue)),
-        }
-    }
-
-    /// As [`path`](Self::path), but always a request that an older gateway refuses.
-    pub(super) fn matching_path(&self, verb: &str, queue: &str) -> String {
-        format!("/queues/matching/{verb}?{}", self.query(queue))
-    }
-
-    fn query(&self, queue: &str) -> String {
         let conditions = self.given().map(|(name, value)| format!("&{name}={}", encode_segment(value)));
-        format!("queue={}{}", encode_segment(queue), conditions.collect::<String>())
+        format!("/queues/matching/{verb}?queue={}{}", encode_segment(queue), conditions.collect::<String>())
     }
 
     fn given(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -120,13 +95,6 @@ impl FilterArgs {
 fn pointed_at(text: &str, position: usize) -> String {
     let shown: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     format!("  {shown}\n  {}^", " ".repeat(position.saturating_sub(1)))
-}
-
-fn explain_unknown_route(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref() {
-        Some(ClientError::Refused { code: 404, .. }) => anyhow!(OlderGateway),
-        _ => error,
-    }
 }
 
 /// The exit code for an invalid filter.
@@ -170,7 +138,7 @@ impl CommonArgs {
             show::peeked(&seen, &format!("{at_least}{matches} among {total}.\n"), self.payloads())?;
         } else {
             // Programs get the number of all matches, whatever it costs.
-            let matches = if has_more { self.all_matches(queue, filter)?.max(found) } else { found };
+            let matches = if has_more { self.count(queue, filter)?.matches.max(found) } else { found };
             self.print(&QueueResponse::Messages(seen, matches))?;
         }
         Ok(missing.map_or(std::process::ExitCode::SUCCESS, |missing| incomplete(&missing)))
@@ -181,19 +149,6 @@ impl CommonArgs {
             QueueResponse::Messages(_, length) => Ok(length),
             _ => bail!("unexpected response from the gateway"),
         }
-    }
-
-    /// Counts the matching messages. An older gateway has to send them for that.
-    fn all_matches(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<u64> {
-        if let Some(count) = self.count(queue, filter)? {
-            return Ok(count.matches);
-        }
-        let mut matches = 0;
-        self.each_part(&format!("{}&count={EXPORT_COUNT}", filter.path("search", queue)), false, |part| {
-            matches += part.messages.len() as u64;
-            Ok(true)
-        })?;
-        Ok(matches)
     }
 
     /// Moves or removes the messages that `path` selects. If the gateway refuses to go on, as at a full target,
@@ -267,9 +222,7 @@ impl CommonArgs {
         loop {
             let path = format!("{path}&from={from}&end={end}{snapshot}");
             let answer = if is_change { self.post(&path) } else { self.get(&path) };
-            let QueueResponse::Found(part) = answer.map_err(explain_unknown_route)? else {
-                bail!("unexpected response from the gateway")
-            };
+            let QueueResponse::Found(part) = answer? else { bail!("unexpected response from the gateway") };
 
             if let Some(counted) = &part.counted {
                 snapshot = format!("&snapshot={}", encode_segment(&counted.snapshot));

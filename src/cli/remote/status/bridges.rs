@@ -30,7 +30,7 @@ pub(super) fn blocks(overview: &Overview, named: usize) -> Vec<Block> {
     if !others.is_empty() {
         let more = counted(others.len() as u64, "more bridge", "more bridges");
         let offline = others.iter().filter(|bridge| is_offline(bridge)).count();
-        let queued = grouped(others.iter().map(|bridge| overview.queued_for(bridge)).sum());
+        let queued = grouped(others.iter().map(|bridge| bridge.queued()).sum());
         blocks.push(Block::new("", vec![format!("and {more}: {offline} offline, {queued} queued")]));
     }
     blocks
@@ -54,7 +54,7 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
     }
 
     let ledger = &bridge.ledger;
-    let queued = overview.queued_for(bridge);
+    let queued = bridge.queued();
     let mut sums = format!(
         "{} forwarded, {} queued{}, {} dropped",
         grouped(ledger.forwarded()),
@@ -76,9 +76,7 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
     }
     add_ledger(&mut block, bridge, &links);
     block.detail_lines("traffic", bridge.usage.as_ref().map(usage::lines).unwrap_or_default());
-    for remark in
-        links.iter().filter_map(|link| link.activity.as_ref()).flat_map(|activity| &activity.remarks)
-    {
+    for remark in links.iter().flat_map(|link| &link.activity.remarks) {
         block.detail("note", cause(remark).into());
     }
     block
@@ -87,8 +85,7 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
 fn state(link: &LinkView, now: u64) -> String {
     let millis = now.saturating_sub(link.since);
     let mut line = format!("{}: {} for {}", short_name(&link.name), link.state_word(), span(millis / 1000));
-    let outage = link.activity.as_ref().and_then(|activity| activity.ended_outage_ms);
-    if let Some(outage) = outage
+    if let Some(outage) = link.activity.ended_outage_ms
         && millis < OUTAGE_TOLD_MILLIS
     {
         line += &format!(", after an outage of {}", span(outage.div_ceil(1000)));
@@ -109,10 +106,7 @@ fn add_connection(block: &mut Block, link: &LinkView, has_siblings: bool) {
         (None, next) => next.unwrap_or_default(),
     };
     block.detail("connecting", attempt);
-
-    if let Some(activity) = &link.activity {
-        add_activity(block, activity);
-    }
+    add_activity(block, &link.activity);
 }
 
 fn add_activity(block: &mut Block, activity: &LinkActivity) {
@@ -154,12 +148,11 @@ fn add_ledger(block: &mut Block, bridge: &BridgeView, links: &[&LinkView]) {
     let unconfirmed = [(ledger.sent_qos0, "at QoS 0"), (ledger.no_subscribers, "had no subscriber there")];
     block.detail("forwarded", grouped(ledger.forwarded()) + &in_brackets(&terms(unconfirmed)));
 
-    let in_flight: u64 =
-        links.iter().filter_map(|link| link.activity.as_ref()).map(|link| link.in_flight).sum();
+    let in_flight: u64 = links.iter().map(|link| link.activity.in_flight).sum();
     let in_flight = in_brackets(&terms([(in_flight.min(ledger.waiting), "of them in flight")]));
     let mut queued = grouped(ledger.waiting) + &in_flight;
-    if let Some(jobs @ 1..) = bridge.jobs {
-        queued += &format!(", and {} more in named queues", grouped(jobs));
+    if bridge.jobs > 0 {
+        queued += &format!(", and {} more in named queues", grouped(bridge.jobs));
     }
     if let Some(millis) = bridge.oldest_ms {
         queued += &format!(", the oldest for {}", span(millis / 1000));

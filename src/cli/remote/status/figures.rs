@@ -1,5 +1,4 @@
-//! The figures of the screen, in words. What is 0 and rare is left out, and so is what an older gateway does
-//! not tell.
+//! The figures of the screen, in words. What is 0 and rare is left out.
 
 use tidegate_admin::Overview;
 use tidegate_admin::report::overview::{ClientsView, QueueKind, QueueView, losses_in_words};
@@ -88,9 +87,7 @@ fn sites(unpacked: &UnpackStatus) -> Block {
 }
 
 fn clients(overview: &Overview) -> Block {
-    let Some(clients) = &overview.clients else {
-        return Block::new("clients", vec![format!("{} connected", grouped(overview.flow.devices))]);
-    };
+    let clients = &overview.clients;
     let mut line = format!("{} connected", grouped(clients.connected));
     if clients.offline > 0 {
         line += &format!(", {} offline with a session", grouped(clients.offline));
@@ -129,17 +126,7 @@ fn rejected(clients: &ClientsView) -> String {
 
 /// The local queues that hold messages: the headline's, and then the longest.
 fn queues(overview: &Overview, named: usize) -> Block {
-    let Some(queued) = &overview.queued else {
-        // An older gateway tells only its largest queues, and no sums.
-        let is_shown = |queue: &&QueueView| queue.messages > 0 && queue.queue_kind() != QueueKind::Bridge;
-        let filled = overview.queues.iter().filter(is_shown);
-        let mut lines: Vec<_> =
-            filled.clone().take(named).map(|queue| queue_line(queue, &overview.queues)).collect();
-        if filled.count() > named || overview.queues.last().is_some_and(|last| is_cut_at(last, overview)) {
-            lines.push("and perhaps more, which queue list shows".to_owned());
-        }
-        return Block::new("queues", lines);
-    };
+    let queued = &overview.queued;
     let all = queued.local();
     if all.queues == 0 {
         return Block::new("queues", vec!["nothing is queued for local clients".to_owned()]);
@@ -172,11 +159,6 @@ fn queues(overview: &Overview, named: usize) -> Block {
     block
 }
 
-/// Whether further queues with messages may follow `last`, the smallest queue in the overview.
-fn is_cut_at(last: &QueueView, overview: &Overview) -> bool {
-    last.messages > 0 && overview.queues_total > overview.queues.len() as u64
-}
-
 fn queue_line(queue: &QueueView, all: &[QueueView]) -> String {
     let kind = match queue.queue_kind() {
         QueueKind::Named => "",
@@ -200,8 +182,8 @@ fn queue_line(queue: &QueueView, all: &[QueueView]) -> String {
 }
 
 fn losses(overview: &Overview) -> Block {
-    let losses = overview.losses.as_deref().filter(|losses| !losses.is_empty());
-    let line = losses.map(|losses| format!("since the start: {}", losses_in_words(losses)));
+    let losses = &overview.losses;
+    let line = (!losses.is_empty()).then(|| format!("since the start: {}", losses_in_words(losses)));
     Block::new("losses", Vec::from_iter(line))
 }
 
@@ -216,8 +198,8 @@ fn disk(overview: &Overview) -> Block {
     let line = if parts.is_empty() { "its free space is not known yet".to_owned() } else { parts.join(", ") };
 
     let mut block = Block::new("disk", vec![line]);
-    block.detail("store", disk.file_bytes.map(|size| format!("{} on disk", bytes(size))).unwrap_or_default());
-    for backlog in disk.backlogs.iter().flatten() {
+    block.detail("store", format!("{} on disk", bytes(disk.file_bytes)));
+    for backlog in &disk.backlogs {
         block.detail("backlog file", backlog_file(backlog));
     }
     block.detail("written", format!("{} since the start", bytes(overview.process.written_bytes)));
@@ -235,11 +217,7 @@ fn backlog_file(backlog: &BacklogSnapshot) -> String {
 
 fn memory(overview: &Overview) -> Block {
     let process = &overview.process;
-    let most = process.memory_max_bytes.map(|most| format!("the limits allow up to {}", bytes(most)));
-    let line = format!(
-        "{} of resident memory{}",
-        bytes(process.memory_bytes),
-        in_brackets(&most.unwrap_or_default())
-    );
+    let most = bytes(process.memory_max_bytes);
+    let line = format!("{} of resident memory (the limits allow up to {most})", bytes(process.memory_bytes));
     Block { is_main: false, ..Block::new("process", vec![line]) }
 }

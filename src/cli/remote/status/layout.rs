@@ -107,16 +107,14 @@ fn row(label: &str, indent: usize, text: &str, columns: Option<usize>) -> String
     hanging(&format!("{label:indent$}{text}"), &" ".repeat(indent), columns.unwrap_or(usize::MAX))
 }
 
-/// What the gateway adds to its headline, unless that stands with the headline's problem. An older gateway
-/// has only the whole text.
+/// What the gateway adds to its headline, unless that stands with the headline's problem.
 fn loose_notes(overview: &Overview) -> String {
     let health = &overview.health;
-    let notes = match &health.notes {
-        Some(_) if health.problems.iter().any(|problem| problem.in_headline) => "",
-        Some(notes) => notes,
-        None => &health.text,
-    };
-    if notes.is_empty() { String::new() } else { format!("\n{}", wrapped(notes, 0)) }
+    let is_with_problem = health.problems.iter().any(|problem| problem.in_headline);
+    if is_with_problem || health.notes.is_empty() {
+        return String::new();
+    }
+    format!("\n{}", wrapped(&health.notes, 0))
 }
 
 /// A paragraph for each problem, the headline's first, and for each loss that has a remedy. A remedy that
@@ -127,7 +125,7 @@ fn problems(overview: &Overview, advice: &Advice) -> Vec<String> {
     let mut given = BTreeSet::from([""]);
     let mut paragraphs = Vec::new();
     for problem in reported.into_iter().chain(others) {
-        let notes = if problem.in_headline { health.notes.as_deref().unwrap_or_default() } else { "" };
+        let notes = if problem.in_headline { health.notes.as_str() } else { "" };
         let mut paragraph = wrapped(format!("{} {notes}", problem.text).trim_end(), 2);
         if given.insert(problem.hint.as_str()) {
             paragraph += &advice.remedy(&problem.remedy(), 4);
@@ -135,7 +133,7 @@ fn problems(overview: &Overview, advice: &Advice) -> Vec<String> {
         paragraphs.push(paragraph);
     }
 
-    for (meaning, hint) in overview.losses.iter().flatten().filter_map(|loss| loss.hint.split_once('\n')) {
+    for (meaning, hint) in overview.losses.iter().filter_map(|loss| loss.hint.split_once('\n')) {
         paragraphs.push(wrapped(meaning, 2) + &wrapped(hint, 4));
     }
     paragraphs

@@ -17,18 +17,17 @@ mod tests;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::bail;
 use clap::Args;
 use tidegate_admin::Overview;
-use tidegate_admin::client::ClientError;
 use tidegate_admin::report::overview::alert::Alert;
 use tidegate_model::refusals::text::plain;
 
 use super::local::LocalArgs;
+use super::versions::{self, Version};
 use super::via_upstream::{AdminClient, RemoteArgs};
 use crate::advice::Advice;
 use crate::output::{Screen, note, show, show_json, show_with_verdict};
-use crate::say;
+use crate::{SettingsArgs, say};
 
 /// The exit code when a condition of `--alert` is met.
 const EXIT_ALERT: u8 = 2;
@@ -70,22 +69,37 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
         Some(socket) => AdminClient::Local(socket.clone()),
         None => args.far.reach(&settings)?,
     };
-    if args.json {
-        show_json(&reach.get("/status")?)?;
+    versions::remember(&reach);
+
+    let body = reach.get(if args.json { "/status" } else { "/api/v1/overview" })?;
+    let code = print(args, &body, &settings, &reach)?;
+    let running = if args.json { serde_json::from_str(&body).ok() } else { Version::in_overview(&body) };
+    if let Some(line) = running.and_then(|running| running.difference(&reach)) {
+        note(&format!("{line}\n"));
+    }
+    Ok(code)
+}
+
+/// Prints the gateway's answer in the form that `args` ask for.
+fn print(
+    args: &StatusArgs,
+    body: &str,
+    settings: &SettingsArgs,
+    reach: &AdminClient,
+) -> anyhow::Result<ExitCode> {
+    if args.json || args.overview {
+        show_json(body)?;
         return Ok(ExitCode::SUCCESS);
     }
-    if args.overview {
-        show_json(&reach.get("/api/v1/overview")?)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let overview = ask(&reach)?;
+    note(&super::omissions(body));
+    let overview: Overview = super::decode(body)?;
     if !args.alert.is_empty() {
         return alert(&args.alert, &overview);
     }
 
     let advice = match &args.socket {
         Some(socket) => Advice::of_socket(socket),
-        None => Advice::new(&settings, &reach),
+        None => Advice::new(settings, reach),
     };
     match Screen::stdout() {
         Some(screen) if !args.all => say(&layout::brief(&overview, &advice, screen))?,
@@ -95,19 +109,6 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn ask(reach: &AdminClient) -> anyhow::Result<Overview> {
-    match reach.get("/api/v1/overview") {
-        Ok(answer) => {
-            note(&super::omissions(&answer));
-            super::decode(&answer)
-        }
-        Err(ClientError::Refused { code: 404, .. }) => {
-            bail!("the running gateway is too old for this form: add --json, or restart it with this release")
-        }
-        Err(error) => Err(error.into()),
-    }
 }
 
 fn alert(alerts: &[Alert], overview: &Overview) -> anyhow::Result<ExitCode> {

@@ -1,8 +1,9 @@
 use tidegate_admin::Overview;
 use tidegate_admin::report::overview::{
-    BridgeView, ClientsView, Flow, HealthView, LinkView, LossView, Problem, QueueKind, QueueView, QueuedView,
+    BridgeView, HealthView, LinkView, LossView, Problem, QueueKind, QueueView, QueuedView,
 };
 use tidegate_model::status::{BudgetStatus, DataUsage, Terms};
+use tidegate_model::text::remedy::Remedy;
 
 use super::layout::{brief, whole};
 use crate::advice::Advice;
@@ -17,7 +18,8 @@ fn in_pipe(overview: &Overview) -> String {
 }
 
 fn problem(text: &str, hint: &str, in_headline: bool) -> Problem {
-    Problem { text: text.into(), hint: hint.into(), in_headline, ..Problem::default() }
+    let steps = Remedy::from(hint).steps().to_vec();
+    Problem { text: text.into(), hint: hint.into(), steps, in_headline, ..Problem::default() }
 }
 
 /// An outage of each of `bridges`, with a job for each of `queues`.
@@ -25,12 +27,7 @@ fn outage(bridges: usize, queues: usize) -> Overview {
     let mut overview = Overview { now: 60_000, ..Overview::default() };
     for name in (0..bridges).map(|number| format!("dc-{number}")) {
         let ledger = Terms { matched: 12, acknowledged: 5, waiting: 7, ..Terms::default() };
-        overview.bridges.push(BridgeView {
-            name: name.clone(),
-            ledger,
-            jobs: Some(0),
-            ..BridgeView::default()
-        });
+        overview.bridges.push(BridgeView { name: name.clone(), ledger, ..BridgeView::default() });
         overview.links.push(LinkView { name, state: "away".into(), ..LinkView::default() });
     }
 
@@ -43,11 +40,11 @@ fn outage(bridges: usize, queues: usize) -> Overview {
 
     overview.health = HealthView {
         headline: "Bridge dc-0 has been offline for 1 min".into(),
-        notes: Some("They are on disk.".into()),
+        notes: "They are on disk.".into(),
         problems: vec![problem("dc-0 has no route.", "Check the uplink.", true)],
         ..HealthView::default()
     };
-    Overview { queued: Some(queued), clients: Some(ClientsView::default()), losses: Some(vec![]), ..overview }
+    Overview { queued, ..overview }
 }
 
 #[test]
@@ -94,7 +91,7 @@ fn a_remedy_that_two_problems_share_is_given_once() {
 #[test]
 fn however_much_is_wrong_the_losses_and_the_first_remedy_stay_in_view() {
     let mut overview = outage(9, 100);
-    overview.losses = Some(vec![LossView { count: 3, text: "expired".into(), ..LossView::default() }]);
+    overview.losses = vec![LossView { count: 3, text: "expired".into(), ..LossView::default() }];
     let others = (0..19).map(|number| problem(&"t/".repeat(45), &format!("Correct {number}."), false));
     overview.health.problems.extend(others);
 
@@ -143,20 +140,9 @@ fn a_problem_that_is_longer_than_the_screen_is_cut() {
 }
 
 #[test]
-fn what_an_older_gateway_does_not_tell_is_not_shown_as_zero() {
-    let health = HealthView { text: "Since the start: 4 expired.".into(), ..HealthView::default() };
-    let shown =
-        in_pipe(&Overview { health, flow: Flow { devices: 2, ..Flow::default() }, ..Overview::default() });
-    assert!(shown.contains("clients   2 connected\n") && shown.contains("4 expired"), "{shown}");
-    for unknown in ["subscriptions", "received", "nothing is queued", "store", "limits allow"] {
-        assert!(!shown.contains(unknown), "{unknown} in\n{shown}");
-    }
-}
-
-#[test]
 fn control_characters_of_names_do_not_reach_the_terminal() {
     let mut overview = outage(0, 1);
-    overview.queued.as_mut().unwrap().largest[0].name = "\u{1b}[31mred\n".into();
+    overview.queued.largest[0].name = "\u{1b}[31mred\n".into();
     assert!(in_pipe(&overview).contains("?[31mred?: 1 queued"));
 }
 

@@ -51,7 +51,7 @@ fn bridge(bridge: &BridgeView, overview: &Overview, advice: &Advice) -> String {
     if links.is_empty() {
         sentences.push(format!("Bridge {} is no longer in the configuration.", name(&bridge.name)));
     }
-    sentences.push(queued(overview.queued_for(bridge), None, bridge.oldest_ms));
+    sentences.push(queued(bridge.queued(), None, bridge.oldest_ms));
     sentences.extend(expired(bridge.ledger.expired));
     let mut out = wrapped(&sentences.join(" "), 0);
 

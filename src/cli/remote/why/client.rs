@@ -129,7 +129,7 @@ fn backlog(client: &Client) -> String {
     if sentences.is_empty() {
         sentences.push("No message is queued in its session.".to_owned());
     }
-    sentences.extend(client.backlog.and_then(|backlog| expired(backlog.expired?)));
+    sentences.extend(client.backlog.and_then(|backlog| expired(backlog.expired)));
     sentences.join(" ")
 }
 

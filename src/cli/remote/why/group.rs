@@ -20,12 +20,8 @@ pub(super) struct Group<'a> {
     pub members: Vec<&'a Client>,
     /// The number of further members, which the gateway has not listed.
     unlisted: u64,
-    /// The client that has the group's name as its ID too, and whether it is connected.
-    namesake: Option<(&'a str, bool)>,
-    /// The rejections of the group's clients.
-    refused: Vec<&'a Refused>,
-    /// The states of all its clients. `None`: the gateway is too old to count them.
-    states: Option<ClientStates>,
+    /// The states of all its clients.
+    states: ClientStates,
 }
 
 impl<'a> Group<'a> {
@@ -44,40 +40,35 @@ impl<'a> Group<'a> {
         }
 
         let exists = known.is_user == Some(true) || is_own_user || !known.user_clients.is_empty();
-        let is_connected = known.client.as_ref().is_some_and(|client| client.connected);
         Some(Self {
             title: format!("{} {}", if exists { "User" } else { "User name" }, shown(name)),
             members: known.user_clients.iter().collect(),
             unlisted: known.user_clients_total.saturating_sub(known.user_clients.len() as u64),
-            namesake: is_own_user.then_some((name, is_connected)),
-            refused,
             states: known.user_states,
         })
     }
 
     fn of_address(name: &'a str, known: &'a ClientDetails) -> Option<Self> {
         let address = name.parse::<IpAddr>().ok()?.to_canonical().to_string();
-        let is_from_there = |refused: &&Refused| refused.address.as_ref() == Some(&address);
-        let refused: Vec<_> = known.refused.iter().filter(is_from_there).collect();
-        let total = known.address_clients_total.filter(|total| *total > 0 || !refused.is_empty())?;
+        let is_from_there = |refused: &Refused| refused.address.as_ref() == Some(&address);
+        let total = known.address_clients_total;
+        if total == 0 && !known.refused.iter().any(is_from_there) {
+            return None;
+        }
 
         Some(Self {
             title: format!("Address {name}"),
             members: known.address_clients.iter().collect(),
             unlisted: total.saturating_sub(known.address_clients.len() as u64),
-            namesake: None,
-            refused,
-            states: known.address_states,
+            states: known.address_states?,
         })
     }
 
     /// How many clients the group has in each state, the worst first.
     pub(super) fn summary(&self) -> String {
         let title = &self.title;
-        let ClientStates { rejected, connected, offline } =
-            self.states.unwrap_or_else(|| self.listed_states());
-        let uncounted = if self.states.is_some() { 0 } else { self.unlisted };
-        let total = rejected + connected + offline + uncounted;
+        let ClientStates { rejected, connected, offline } = self.states;
+        let total = rejected + connected + offline;
         if total == 0 {
             let text = format!(
                 "{title} has no recent client. If its device has never connected, check the address and port \
@@ -87,15 +78,10 @@ impl<'a> Group<'a> {
         }
 
         let counts = [(rejected, "rejected"), (connected, "connected"), (offline, "offline")];
-        let counts = counts.into_iter().chain([(uncounted, "not listed")]).filter(|(count, _)| *count > 0);
+        let counts = counts.into_iter().filter(|(count, _)| *count > 0);
         let states: Vec<String> =
             counts.map(|(count, state)| format!("{} {state}", grouped(count))).collect();
         wrapped(&format!("{title} has {}: {}.", counted(total, "client", "clients"), states.join(", ")), 0)
-    }
-
-    fn listed_states(&self) -> ClientStates {
-        let members = self.members.iter().map(|member| (member.client.as_str(), member.connected));
-        ClientStates::count(&members.chain(self.namesake).collect(), self.refused.iter().copied())
     }
 
     /// A line for each member. `None`: there is none.

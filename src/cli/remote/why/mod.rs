@@ -126,12 +126,7 @@ fn explain(
     let members = describe_members(name, &mut known, reach, now)?;
     let of_clients = about_clients(name, &known, members, advice, now);
 
-    let mut paragraphs = match backlogs::describe(name, reach, advice) {
-        Ok(paragraphs) => paragraphs,
-        // An older gateway fails if its remote answer is too large.
-        Err(_) if !of_clients.is_empty() => Vec::new(),
-        Err(error) => return Err(error),
-    };
+    let mut paragraphs = backlogs::describe(name, reach, advice)?;
     paragraphs.extend(of_clients);
     if paragraphs.is_empty() && overdue.count > 0 {
         paragraphs.push(wrapped("The gateway remembers no connection of it since its start.", 0));
@@ -220,10 +215,6 @@ fn entry(refused: &Refused, advice: &Advice, now: u64) -> String {
     let head = wrapped(&refused.text, 0) + &wrapped(&times, 2);
     let outcome = match refused.ended {
         Some(at) if is_denial => format!("Resolved: the ACL was changed {} ago.", ago(at)),
-        // An older gateway takes any login from the address for that of a client without an ID.
-        Some(at) if refused.client.is_empty() && refused.may_be_resolved.is_none() => {
-            format!("A client connected from this address {} ago. It may be another one.", ago(at))
-        }
         Some(at) => format!("Resolved: it logged in {} ago.", ago(at)),
         None => return head + &advice.remedy(&refused.remedy(), 2),
     };
@@ -238,15 +229,11 @@ fn after_remedies(refused: &[Refused], advice: &Advice) -> Option<String> {
 
 /// The answer if nothing is known under `name`. It denies only what the gateway has looked for.
 fn unknown(name: &str, known: &ClientDetails) -> String {
-    let finding = match (known.is_user, known.address_clients_total) {
-        (Some(_), _) => "is unknown: it is no recent client's ID or address, and no user, bridge or queue.",
-        (None, Some(_)) => {
+    let finding = match known.is_user {
+        Some(_) => "is unknown: it is no recent client's ID or address, and no user, bridge or queue.",
+        None => {
             "has not been seen: it is no recent client's ID, user name or address, and no bridge or queue. \
              Whether it is a user that has not logged in is told only on the gateway."
-        }
-        (None, None) => {
-            "has not been seen as a client ID or user name. The gateway's release cannot be asked about each \
-             user, address and queue."
         }
     };
     let text = format!(

@@ -1,4 +1,5 @@
-use tidegate_admin::request::clients::{Client, SentTo, Subscription};
+use tidegate_admin::request::clients::{Client, ClientStates, SentTo, Subscription};
+use tidegate_model::text::remedy::Remedy;
 
 use super::*;
 
@@ -12,11 +13,10 @@ fn wrong_password(client: &str, user: &str) -> Refused {
         client: client.into(),
         user: user.into(),
         text: format!("{client} is rejected: wrong password."),
-        hint: "Correct it.".into(),
+        steps: Remedy::from("Correct it.").steps().to_vec(),
         count: 2,
         first: 1000,
         last: 61_000,
-        may_be_resolved: Some(false),
         ..Refused::default()
     }
 }
@@ -53,35 +53,17 @@ pump-3 has been offline for 1 min. Its session is kept until it is deleted.
 
 #[test]
 fn each_client_of_a_user_is_counted_in_one_state() {
-    let client = |id: &str, connected| Client { client: id.into(), connected, ..Client::default() };
-    let known = ClientDetails {
-        user_clients: vec![client("a", true), client("b", false), client("c", false)],
-        user_clients_total: 5,
-        refused: ["a", "b", "d"].map(|id| wrong_password(id, "pumps")).into(),
-        ..ClientDetails::default()
-    };
+    let refused = ["a", "b", "d"].map(|id| wrong_password(id, "pumps"));
+    let members = [("a", true), ("b", false), ("c", false)].into();
+    let user_states = ClientStates::count(&members, refused.iter());
+    let known = ClientDetails { user_states, refused: refused.into(), ..ClientDetails::default() };
     let text = about("pumps", &known, &Advice::default(), 61_000);
-    assert_eq!(
-        opening(&text),
-        "User pumps has 6 clients: 2 rejected, 1 connected, 1 offline, 2 not listed.\n"
-    );
+    assert_eq!(opening(&text), "User name pumps has 4 clients: 2 rejected, 1 connected, 1 offline.\n");
 }
 
 #[test]
 fn a_name_is_called_unknown_only_if_the_gateway_has_looked_everywhere() {
-    let said = |is_user, address_clients_total| {
-        flat(&unknown(
-            "pump-4",
-            &ClientDetails { is_user, address_clients_total, ..ClientDetails::default() },
-        ))
-    };
-    assert!(said(Some(false), Some(0)).starts_with("pump-4 is unknown"));
-    assert!(said(None, Some(0)).contains("only on the gateway"));
-    assert!(!said(None, None).contains("is unknown") && !said(None, None).contains("no bridge"));
-}
-
-#[test]
-fn an_older_gateway_is_not_believed_that_a_client_without_an_id_has_logged_in() {
-    let refused = Refused { ended: Some(1000), may_be_resolved: None, ..wrong_password("", "") };
-    assert!(flat(&entry(&refused, &Advice::default(), 2000)).ends_with("1.0 s ago. It may be another one."));
+    let said = |is_user| flat(&unknown("pump-4", &ClientDetails { is_user, ..ClientDetails::default() }));
+    assert!(said(Some(false)).starts_with("pump-4 is unknown"));
+    assert!(said(None).contains("only on the gateway"));
 }

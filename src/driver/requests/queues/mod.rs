@@ -182,7 +182,7 @@ fn queues(broker: &Broker) -> Vec<QueueLine> {
         .filter(|queue| !queue.kind.is_of_subscribers())
         .map(|queue| QueueLine {
             name: queue.kind.api_name(queue.name),
-            kind: Some(queue.kind),
+            kind: queue.kind,
             messages: queue.messages,
             bytes: queue.bytes,
             under_way: u64::from(queue.inflight),

@@ -96,7 +96,7 @@ fn merged_view(
         offline: backlog.offline,
         is_forwarded: backlog.is_forwarded,
         enqueued: counters.enqueued,
-        restored: Some(counters.restored),
+        restored: counters.restored,
         taken: counters.delivered,
         rejected: counters.refused,
         expired: counters.expired,

@@ -140,11 +140,6 @@ impl<'a> Rejection<'a> {
         all.iter().filter(is_alike).map(|other| other.refused.count).sum::<u64>() >= KEEPS_TRYING_COUNT
     }
 
-    /// Whether only the client's next attempt can show if the rejection still applies.
-    fn may_be_resolved(&self) -> bool {
-        self.refused.may_be_resolved == Some(true)
-    }
-
     fn describe(&self, now: u64) -> Diagnosis {
         let Refused { client, user, address, count, first, last, .. } = self.refused;
         let device = [client, user].into_iter().find(|name| !name.is_empty());
@@ -158,7 +153,7 @@ impl<'a> Rejection<'a> {
         };
 
         // The headline is that of all rejections together: `rejections_headline`.
-        let severity = if self.may_be_resolved() { Info } else { Warn };
+        let severity = if self.refused.may_be_resolved { Info } else { Warn };
         let diagnosis = Diagnosis::new(self.code, severity, ClientsRejected, "")
             .text(&self.refused.text)
             .remedy(Remedy::from(times).then(self.refused.remedy()))
@@ -168,7 +163,7 @@ impl<'a> Rejection<'a> {
 
         let needs_password = matches!(self.cause, Cause::WrongPassword | Cause::UnknownUser);
         match device {
-            _ if needs_password && !user.is_empty() && !self.may_be_resolved() => {
+            _ if needs_password && !user.is_empty() && !self.refused.may_be_resolved => {
                 diagnosis.button("Set password", "access", user)
             }
             Some(device) => diagnosis.button("Details", "device", device),
@@ -299,7 +294,7 @@ fn forgotten_sessions() -> Remedy {
 pub(crate) fn rejections_headline(facts: &Facts, now: u64) -> Option<(String, String)> {
     let recent =
         facts.refused.iter().filter(|client| now.saturating_sub(client.refused.last) < HEADLINE_MILLIS);
-    let open: Vec<_> = recent.filter_map(Rejection::of).filter(|one| !one.may_be_resolved()).collect();
+    let open: Vec<_> = recent.filter_map(Rejection::of).filter(|one| !one.refused.may_be_resolved).collect();
     let locked_out: Vec<_> = open.iter().filter(|one| one.locks_out && one.is_repeated(&open)).collect();
     let others = open.iter().filter(|one| !one.locks_out).collect();
 
