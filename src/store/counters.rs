@@ -24,8 +24,6 @@ macro_rules! counters {
 counters! {
     /// Group commits.
     commits,
-    /// Always 0: the store's thread makes every commit. Kept for programs that read it.
-    commits_here,
     /// Batches committed.
     batches,
     /// Syncs of the WAL: one per commit.

@@ -82,11 +82,11 @@ fn each_question_gets_a_useful_answer_from_a_site_in_lasting_trouble() {
     fleet.assert_answers("queue list", &[&longest, "$bridge/dc"]);
     fleet.assert_answers("queue show jobs-999", &["jobs-999"]);
     fleet.assert_answers(&format!("queue peek {longest} --count 1000"), &["1000 messages wait", &longest]);
-    fleet.assert_answers("top --once --view clients", &["981 more rows"]);
-    fleet.assert_answers("top --once --view rejected", &["108 more rows"]);
+    fleet.assert_answers("top --once --view devices", &["981 more rows"]);
+    fleet.assert_answers("top --once --view refused", &["108 more rows"]);
     fleet.assert_answers("top --once --view queues", &["jobs-0", "more rows"]);
     fleet.assert_answers("top --once --view topics", &["TOPIC"]);
-    fleet.assert_answers("top --once --view bridges", &["dc connected"]);
+    fleet.assert_answers("top --once --view links", &["dc connected"]);
     fleet.site.assert_serves();
 }
 

@@ -251,7 +251,7 @@ fn a_condition_that_cannot_be_understood_is_shown_with_its_place() {
     assert!(text.contains("invalid at character 8") && text.contains("  size > AND x\n         ^"), "{text}");
     let (code, text) = typed(&gateway, &["queue", "peek", "orders", "--since", "yesterday"]);
     assert!(code == Some(2) && text.contains("yesterday") && text.contains("2h"), "{text}");
-    let (status, body) = gateway.get("/queues/search?queue=orders&where=size%20%3E");
+    let (status, body) = gateway.get("/queues/matching/search?queue=orders&where=size%20%3E");
     let body: Value = serde_json::from_str(&body).unwrap();
     assert_eq!((status, &body["character"]), (400, &Value::from(7)), "{body}");
     assert_eq!(waiting(&gateway, "orders"), 1);

@@ -309,7 +309,7 @@ fn check_client_lists(site: &Site, run: &Run) {
         assert!(!list.0.contains("bridge"), "{}", list.0);
     }
     assert!(top.row("dash").contains(&DASH.to_string().as_str()), "{}", top.0);
-    assert_eq!(site.ask("top --once --view bridges").row("down offline").last().unwrap(), &DOWN.to_string());
+    assert_eq!(site.ask("top --once --view links").row("down offline").last().unwrap(), &DOWN.to_string());
 
     let asked = site.gateway.run(&["session", "end", "crew-1"]).output;
     assert!(asked.contains(&format!(" {SHARED} messages are queued")), "{asked}");

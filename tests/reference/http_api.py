@@ -44,12 +44,12 @@ CALLS = [
         /api/v1/queues/dead-letters/groups /api/v1/queues/orders/messages?from=0&limit=1 /api/v1/bridges/up /api/v1/bridges/down
         /api/v1/clients?sort=messages&reverse=true&connected=true&link=false&user=pump&qos=1&offset=0
         /api/v1/queues?sort=oldest&reverse=true&find=r&empty=false&offset=1
-        /queues /queues/peek?queue=orders /queues/search?queue=orders&whole=true /transactions /store/stats /store/job /arguments
+        /queues /queues/peek?queue=orders /queues/matching/search?queue=orders&whole=true /transactions /store/stats /store/job /arguments
         /queues/matching/search?queue=orders&filter=$queue/%2B /queues/matching/count?queue=orders&filter=$queue/%2B
     """),
     ("GET /api/v1/queues/nobodys", None, 404),
     ("GET /api/v1/acl/explain", None, 400),
-    ("GET /queues/search?queue=orders&where=(", None, 400),
+    ("GET /queues/matching/search?queue=orders&where=(", None, 400),
     ("POST /api/v1/open", None, 200),
     ("POST /api/v1/queues/new/import", '{"topic":"a","payload":"x","qos":0}\n', 400),
     ("POST /api/v1/login", {"user": "ann", "password": "ann"}, 200),
@@ -74,9 +74,9 @@ CALLS = [
     ("DELETE /api/v1/clients/logger?seen=9", None, 200),
     ("POST /api/v1/reload", None, 200),
     *plain("POST", f"""
-        /reload /queues/move?queue=old&to=orders /queues/move?queue=orders&to=old&since=1h /queues/purge?queue=old&since=1h
-        /queues/matching/move?queue=old&to=orders&filter=a /queues/matching/purge?queue=old&filter=a
-        /queues/purge?queue=old /queues/delete?queue=old /queues/retry?queue=down /transactions/commit?xid=one
+        /reload /queues/matching/move?queue=old&to=orders /queues/matching/move?queue=orders&to=old&since=1h
+        /queues/matching/purge?queue=old&filter=a /queues/matching/purge?queue=old
+        /queues/delete?queue=old /queues/retry?queue=down /transactions/commit?xid=one
         /transactions/rollback?xid=two /store/verify /store/acknowledge /store/backup?to={FOLDER}/backup.db /store/compact
     """),
 ]

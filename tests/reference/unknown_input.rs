@@ -30,12 +30,13 @@ const REQUESTS: [(&str, &str); 30] = [
     ("POST /api/v1/reload", ""),
     ("POST /reload", ""),
     (
-        "POST /queues/move?queue=old&to=new&filter=$queue/old&where=qos=1&since=1h&until=0s&from=0&end=0&count=1",
+        "POST /queues/matching/move?queue=old&to=new&filter=$queue/old&where=qos=1&since=1h&until=0s&from=0&end=0&count=1",
         "",
     ),
-    ("POST /queues/purge?queue=old&filter=$queue/old&where=qos=1&since=1h&until=0s&from=0&end=0&count=1", ""),
-    ("POST /queues/matching/move?queue=old&to=new", ""),
-    ("POST /queues/matching/purge?queue=old", ""),
+    (
+        "POST /queues/matching/purge?queue=old&filter=$queue/old&where=qos=1&since=1h&until=0s&from=0&end=0&count=1",
+        "",
+    ),
     ("POST /queues/delete?queue=old", ""),
     ("POST /queues/retry?queue=down", ""),
     ("POST /transactions/commit?xid=one", ""),
@@ -154,11 +155,11 @@ fn a_refusal_says_what_to_write_instead() {
     let gateway = Gateway::start();
     gateway.status();
     for (request, body, remedy) in [
-        ("POST /queues/purge?queue=a&topic=t", "", "the parameter filter"),
-        ("POST /queues/purge?queue=a&to=b", "", "a query with queue, filter, where"),
-        ("POST /queues/purge?queue=a", r#"{"until":"1h"}"#, "send until in the query"),
-        ("POST /queues/delete?queue=a&until=30d", "", "POST /queues/purge"),
-        ("POST /api/v1/queues/a/purge?where=a", r#"{"name":"a"}"#, "POST /queues/purge"),
+        ("POST /queues/matching/purge?queue=a&topic=t", "", "the parameter filter"),
+        ("POST /queues/matching/purge?queue=a&to=b", "", "a query with queue, filter, where"),
+        ("POST /queues/matching/purge?queue=a", r#"{"until":"1h"}"#, "send until in the query"),
+        ("POST /queues/delete?queue=a&until=30d", "", "POST /queues/matching/purge"),
+        ("POST /api/v1/queues/a/purge?where=a", r#"{"name":"a"}"#, "POST /queues/matching/purge"),
         ("POST /api/v1/queues/a/purge?seen=1", r#"{"name":"a"}"#, "send seen as a field"),
         ("PUT /api/v1/users/a", r#"{"pass":"new"}"#, "a JSON object with password"),
         ("POST /reload?config=a", "", "it takes no input"),

@@ -96,8 +96,8 @@ mod tests {
         for other in [
             "/",
             "/store/stats",
-            "/queues/purge?queue=a",
-            "/queues/search?queue=a&whole=true",
+            "/queues/matching/purge?queue=a",
+            "/queues/matching/search?queue=a&whole=true",
             "/api/v1/watch",
             "/api/v1/queues/orders/messages",
             "/status x",

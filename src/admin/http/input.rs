@@ -27,11 +27,11 @@ const CONDITIONS: [&str; 6] = ["filter", "topic", "where", "since", "until", "co
 type Names = &'static [&'static str];
 
 /// The routes that change something and take input. A `*` stands for one segment of the path.
-const INPUTS: [(&str, Input); 20] = [
+const INPUTS: [(&str, Input); 18] = [
     ("POST /api/v1/login", Input::fields(&["key", "user", "password"])),
     ("DELETE /api/v1/clients/*", Input::parameters(&["seen"])),
-    ("POST /api/v1/queues/*/move", Input::fields(&["to", "seen"]).selects_with("/queues/move")),
-    ("POST /api/v1/queues/*/purge", Input::fields(&["name", "seen"]).selects_with("/queues/purge")),
+    ("POST /api/v1/queues/*/move", Input::fields(&["to", "seen"]).selects_with("/queues/matching/move")),
+    ("POST /api/v1/queues/*/purge", Input::fields(&["name", "seen"]).selects_with("/queues/matching/purge")),
     ("POST /api/v1/queues/*/import", Input { has_lines: true, ..Input::NONE }),
     ("POST /api/v1/bridges/*/grant", Input::parameters(&["bytes"])),
     ("DELETE /api/v1/retained", Input::parameters(&["topic"])),
@@ -39,14 +39,6 @@ const INPUTS: [(&str, Input); 20] = [
     ("POST /api/v1/retained/resend", Input::parameters(&["bridge"])),
     ("POST /api/v1/publish", Input::fields(&["topic", "text", "retain"])),
     ("PUT /api/v1/users/*", Input::fields(&["password"])),
-    (
-        "POST /queues/purge",
-        Input::parameters(&["queue", "filter", "where", "since", "until", "from", "end", "count"]),
-    ),
-    (
-        "POST /queues/move",
-        Input::parameters(&["queue", "to", "filter", "where", "since", "until", "from", "end", "count"]),
-    ),
     (
         "POST /queues/matching/purge",
         Input::parameters(&[
@@ -57,7 +49,7 @@ const INPUTS: [(&str, Input); 20] = [
         "POST /queues/matching/move",
         Input::parameters(&["queue", "to", "filter", "where", "since", "until", "from", "end", "count"]),
     ),
-    ("POST /queues/delete", Input::parameters(&["queue"]).selects_with("/queues/purge")),
+    ("POST /queues/delete", Input::parameters(&["queue"]).selects_with("/queues/matching/purge")),
     ("POST /queues/retry", Input::parameters(&["queue"])),
     ("POST /transactions/commit", Input::parameters(&["xid"])),
     ("POST /transactions/rollback", Input::parameters(&["xid"])),
@@ -192,9 +184,11 @@ mod tests {
 
     #[test]
     fn a_route_that_is_not_listed_takes_no_input() {
-        for (method, path) in
-            [("POST", "/api/v1/later"), ("PUT", "/queues/purge"), ("POST", "/queues/purge/x")]
-        {
+        for (method, path) in [
+            ("POST", "/api/v1/later"),
+            ("PUT", "/queues/matching/purge"),
+            ("POST", "/queues/matching/purge/x"),
+        ] {
             let input = Input::of(method, path);
             assert!(input.parameters.is_empty() && !input.has_lines, "{method} {path}");
             assert!(input.check_fields(b"{}").is_ok() && input.check_fields(b"{\"queue\":1}").is_err());

@@ -280,12 +280,12 @@ pub enum QueueRequest {
     Peek(String, usize),
     /// Shows, moves or removes matching messages.
     Search(Box<Search>),
-    /// Removes messages that wait, at most the given number.
-    Purge(String, usize),
+    /// Removes messages that wait.
+    Purge(String),
     /// Deletes a queue.
     Delete(String),
-    /// Moves a queue's messages to another queue, or with `None` back to their origin; at most the given number.
-    Move(String, Option<String>, usize),
+    /// Moves a queue's messages to another queue, or with `None` back to their origin.
+    Move(String, Option<String>),
     /// Puts messages into a queue.
     Import(String, Arc<[Imported]>),
     /// Makes a bridge retry now, without waiting for its backoff.

@@ -1,16 +1,12 @@
 //! Named queues, bridge queues and prepared transactions, on the Unix socket only:
 //!
-//! `GET /queues`, `GET /queues/peek?queue=&count=`, `GET /queues/search?queue=`,
-//! `POST /queues/{purge,delete,retry}?queue=`, `POST /queues/move?queue=&to=`,
-//! `/queues/matching/{search,count,purge,move}`, `GET /transactions` and
+//! `GET /queues`, `GET /queues/peek?queue=&count=`, `POST /queues/{delete,retry}?queue=`,
+//! `/queues/matching/{search,count,purge,move}?queue=`, `GET /transactions` and
 //! `POST /transactions/{commit,rollback}?xid=`.
 //!
-//! Purge and move do part of the work and return how much is left: repeat them until nothing is. With
-//! `filter`, `where`, `since` or `until` they handle matching messages only and, like a search, return a cursor:
-//! repeat them with `from` and `end` until there is no `next`. A change is durable before its response.
-//!
-//! The routes below `/queues/matching/` always return a cursor. A gateway up to 0.11.0 ignores `filter` and
-//! `snapshot`, and would purge everything. It lacks these routes, so they are safe with any gateway.
+//! The routes below `/queues/matching/` handle the messages that match `filter`, `where`, `since` and `until`.
+//! Each does part of the work and returns a cursor: repeat it with `from` and `end` until there is no `next`. A
+//! change is durable before its response.
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -58,10 +54,8 @@ fn audit_text(request: &QueueRequest, response: &QueueResponse) -> Option<String
         format!("moved {} of {} {to}", messages(count), shown(queue))
     };
     match (request, response) {
-        (QueueRequest::Purge(queue, _), &QueueResponse::Progress(count @ 1.., _)) => {
-            Some(deleted(count, queue))
-        }
-        (QueueRequest::Move(queue, to, _), &QueueResponse::Progress(count @ 1.., _)) => {
+        (QueueRequest::Purge(queue), &QueueResponse::Progress(count @ 1.., _)) => Some(deleted(count, queue)),
+        (QueueRequest::Move(queue, to), &QueueResponse::Progress(count @ 1.., _)) => {
             Some(moved(count, queue, to))
         }
         (QueueRequest::Search(search), QueueResponse::Found(part)) if part.done > 0 => match &search.action {
@@ -114,11 +108,6 @@ impl QueueQuery {
         let until = self.until.clone();
         Conditions { filter, selector, since, until }
     }
-
-    /// Whether the query has neither a condition nor a cursor.
-    fn is_unfiltered(&self) -> bool {
-        self.conditions().is_empty() && self.from.is_none() && self.end.is_none()
-    }
 }
 
 #[derive(Deserialize)]
@@ -130,10 +119,7 @@ pub(crate) fn router(broker: Requester) -> Router {
     Router::new()
         .route("/queues", get(async |State(broker): Source| respond(&broker, QueueRequest::Queues).await))
         .route("/queues/peek", get(peek))
-        .route("/queues/search", get(search))
-        .route("/queues/purge", post(purge))
         .route("/queues/delete", post(delete))
-        .route("/queues/move", post(move_messages))
         .route("/queues/matching/search", get(search))
         .route("/queues/matching/count", get(count))
         .route("/queues/matching/purge", post(purge_matching))
@@ -189,22 +175,8 @@ async fn filtered(broker: &Requester, query: QueueQuery, action: QueueAction) ->
     respond(broker, QueueRequest::Search(Box::new(search))).await
 }
 
-async fn purge(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
-    if !query.is_unfiltered() {
-        return purge_matching(State(broker), Query(query)).await;
-    }
-    respond(&broker, QueueRequest::Purge(query.queue, query.count.unwrap_or(usize::MAX))).await
-}
-
 async fn delete(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
     respond(&broker, QueueRequest::Delete(query.queue)).await
-}
-
-async fn move_messages(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
-    if !query.is_unfiltered() {
-        return move_matching(State(broker), Query(query)).await;
-    }
-    respond(&broker, QueueRequest::Move(query.queue, query.to, query.count.unwrap_or(usize::MAX))).await
 }
 
 async fn retry(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {

@@ -138,7 +138,7 @@ async fn move_messages(
         acl::check_queue(&broker, user, to, &[to.as_str()]).await?;
     }
     check_seen(&broker, &queue, body.seen).await?;
-    Ok(progress(call(&broker, QueueRequest::Move(queue, body.to, usize::MAX), &name(by)).await?, "moved"))
+    Ok(progress(call(&broker, QueueRequest::Move(queue, body.to), &name(by)).await?, "moved"))
 }
 
 async fn purge(
@@ -152,7 +152,7 @@ async fn purge(
         return Err(refuse(StatusCode::CONFLICT, "name", error).into());
     }
     check_seen(&broker, &queue, body.seen).await?;
-    let response = call(&broker, QueueRequest::Purge(queue.clone(), usize::MAX), &name(by)).await?;
+    let response = call(&broker, QueueRequest::Purge(queue.clone()), &name(by)).await?;
 
     // Whoever withdraws a command must learn that some could not be withdrawn.
     if let QueueResponse::Progress(deleted, 0) = response

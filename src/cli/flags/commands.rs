@@ -78,7 +78,7 @@ const OTHERS: &[Usage] = &[
         "init",
         &[
             "--output --name --listen --tls-names --devices --user --upstream --upstream-user --upstream-ca",
-            "--metered --budget --renews --receipts --unpacker --no-test --yes --from-mosquitto --force",
+            "--metered --budget --renews --unpacker --no-test --yes --from-mosquitto --force",
         ],
     ),
     reads("demo", &["--devices --seconds --rate --keep-dir"]),
@@ -110,7 +110,7 @@ const PAIRS: [(Flags, Flags, When, &str); 9] = [
     ("support", "FILE", When::Beside("--config-only"), "--config-only prints to standard output"),
     ("cert", FILE, When::Beside("--dir"), "--dir names the CA's folder; give only one of them"),
     ("passwd", "--iterations", When::Without("--scram"), "it belongs to --scram; leave it out"),
-    ("init", "--renews --receipts", When::Beside("--unpacker"), "it is for a gateway; leave it out"),
+    ("init", "--renews", When::Beside("--unpacker"), "it is for a gateway; leave it out"),
 ];
 
 const MAY_ASK_REMOTELY: &str = "status clients why top log queue txn";

@@ -48,9 +48,7 @@ struct ExplainArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ActionArg {
-    #[value(alias = "receive")]
     Read,
-    #[value(alias = "publish")]
     Write,
     Subscribe,
 }

@@ -25,17 +25,14 @@ use crate::text::{counted, wrapped};
 pub enum View {
     /// Who is connected, and who is away.
     #[default]
-    #[value(alias = "clients")]
     Devices,
     /// Queues and their backlogs.
     Queues,
     /// The topics with the most messages.
     Topics,
     /// Who was turned away.
-    #[value(alias = "rejected")]
     Refused,
     /// Bridges to central brokers.
-    #[value(alias = "bridges")]
     Links,
 }
 

@@ -11,8 +11,6 @@ use crate::text::remedy::Remedy;
 pub struct StoreStatus {
     /// Group commits.
     pub commits: u64,
-    /// Always 0: the store's thread makes every commit. Kept for programs that read it.
-    pub commits_here: u64,
     /// Syncs to the device, by cause.
     pub syncs: ByCause,
     /// Bytes written to the file, by cause.

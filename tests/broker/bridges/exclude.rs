@@ -95,12 +95,12 @@ fn a_move_gets_past_more_excluded_messages_than_memory_holds() {
     assert!(moved.output.contains("20 messages"), "{moved:?}");
     gateway.await_status("the moved messages", |status| (waiting(status) == 20).then_some(()));
 
-    // The route without a cursor does the same, and then fails with the reason.
+    // The route of the web UI, which has no cursor, does the same, and then fails with the reason.
     std::fs::write(&file, line("level").repeat(10)).unwrap();
     assert!(gateway.run(&["queue", "import", "aside", file.to_str().unwrap()]).status.success());
     eventually("the error of the route", PATIENCE, || {
         let socket = gateway.folder().join("data/admin.sock");
-        match tidegate_admin::client::post(&socket, "/queues/move?queue=aside&to=central") {
+        match tidegate_admin::client::post_text(&socket, "/api/v1/queues/aside/move", r#"{"to":"central"}"#) {
             Err(error) if error.to_string().contains("3,000 messages remain: no `out` rule") => Ok(()),
             other => Err(format!("{other:?}")),
         }

@@ -36,7 +36,7 @@ fn a_gateway_is_looked_at_through_its_link_and_shows_nothing_that_messages_say()
         let seen = ask(&["queue", "peek", "jobs"]).output;
         assert!(seen.contains("jobs") && !seen.contains("business"), "{seen}");
         assert!(seen.contains("withheld") && !seen.contains("not text"), "{seen}");
-        for (view, part) in [("bridges", "\ncentral "), ("devices", "\npump-3 "), ("queues", "\njobs ")] {
+        for (view, part) in [("links", "\ncentral "), ("devices", "\npump-3 "), ("queues", "\njobs ")] {
             let seen = ask(&["top", "--once", "--view", view]).output;
             assert!(seen.contains(part) && !seen.contains("business"), "{seen}");
         }

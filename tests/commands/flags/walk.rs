@@ -28,9 +28,6 @@ const VALID: [(&str, &str); 8] = [
     ("--key-file", "--cert-file a --key-file a"),
 ];
 
-/// Flags that ask for what happens anyway, as their help says.
-const ALWAYS_MET: [(&str, &str); 1] = [("init", "--receipts")];
-
 /// Shell functions for the scenes. `serve` runs a gateway until it is ready or stands by, and prints its log.
 const FUNCTIONS: &str = r#"
 terminal() { script -qec "$*" /dev/null </dev/null; }
@@ -182,9 +179,6 @@ fn each_flag_of_a_changing_command_has_a_scene_or_is_refused() {
 
     let mut refused = 0;
     for flag in changing_flags().iter().filter(|flag| scenes_of(flag).is_empty()) {
-        if ALWAYS_MET.contains(&(&flag.command, &flag.name)) {
-            continue;
-        }
         let lines = SCENES.iter().chain(&FINDING).flat_map(|(commands, ..)| commands.iter());
         let line = lines.copied().find(|line| is_line_of(line, &flag.command)).unwrap_or(&flag.command);
         let typed = match VALID.iter().find(|(name, _)| *name == flag.name) {

@@ -99,7 +99,7 @@ fn packs_always_get_receipts_and_init_says_whether_an_unpacker_has_answered() {
         assert!(config.contains("receipts = true"), "{config}");
         said(&done)
     };
-    let untested = printed("site", &["--no-test", "--receipts"]);
+    let untested = printed("site", &["--no-test"]);
     assert!(untested.contains("until an unpacker runs") && !untested.contains("\nOK: "), "{untested}");
     let nested = printed("north/site", &["--no-test"]);
     assert!(nested.contains("tidegate init --unpacker --name north/unpacker\n"), "{nested}");
@@ -120,10 +120,7 @@ fn a_budget_sets_the_wait_for_packs_and_check_says_what_it_carries() {
         format!("{}\n{checked}", said(&done))
     };
     for (flags, parts) in [
-        (
-            &["--budget", "5", "--receipts"][..],
-            &["wait up to 20 min", "\"5MB\"", "renews = 1", "\"high\""][..],
-        ),
+        (&["--budget", "5"][..], &["wait up to 20 min", "\"5MB\"", "renews = 1", "\"high\""][..]),
         (
             &["--budget", "500MB", "--renews", "17"],
             &["within = \"10s\"", "renews = 17", "# Budget of bridge"],

@@ -100,7 +100,7 @@ fn the_http_api_takes_a_filter() {
         let body = gateway.get(&format!("/api/v1/queues/dc/{route}?filter=%2B/debug")).1;
         assert!(body.contains("sensors/debug") && !body.contains("sensors/meter"), "{body}");
     }
-    assert_eq!(post(&gateway, "/queues/purge?queue=dc&filter=%2B/debug").1["found"]["done"], 1);
+    assert_eq!(post(&gateway, "/queues/matching/purge?queue=dc&filter=%2B/debug").1["found"]["done"], 1);
     assert_eq!(topics(&gateway, "dc", &[]), "sensors/meter");
 }
 
@@ -113,7 +113,7 @@ fn an_invalid_filter_deletes_nothing() {
         let done = gateway.run(&["queue", "purge", "dc", "--filter", filter]);
         assert!(done.status.code() == Some(2) && done.output.contains("filter"), "{}", done.output);
     }
-    assert_eq!(post(&gateway, "/queues/purge?queue=dc&filter=").0, 400);
+    assert_eq!(post(&gateway, "/queues/matching/purge?queue=dc&filter=").0, 400);
     assert_eq!(topics(&gateway, "dc", &[]), "sensors/meter");
 }
 
@@ -135,7 +135,7 @@ fn a_mistake_in_a_selector_stops_a_change_but_only_warns_a_reader() {
             assert_eq!(done.output.contains("sensors/meter"), code == 0, "{done:?}");
         }
     }
-    let (code, refusal) = post(&gateway, "/queues/purge?queue=dc&where=topic%3C%3E'alarms/%2B'");
+    let (code, refusal) = post(&gateway, "/queues/matching/purge?queue=dc&where=topic%3C%3E'alarms/%2B'");
     assert_eq!((code, &refusal["character"]), (400, &json!(8)));
     assert_eq!(topics(&gateway, "dc", &[]), "alarms/fire sensors/meter");
 }
@@ -161,23 +161,11 @@ fn count_bounds_a_purge_or_a_move() {
         publish(&gateway, vec![Message::new(topic, "x", 1); 20]);
     }
 
-    for (request, progress) in [
-        ("purge?queue=jobs&count=0", [0, 20]),
-        ("purge?queue=jobs&count=3", [3, 17]),
-        ("move?queue=jobs&to=aside&count=0", [0, 17]),
-        ("move?queue=jobs&to=aside&count=2", [2, 15]),
-        ("purge?queue=$client/dash&count=0", [0, 20]),
-        ("purge?queue=$client/dash&count=4", [4, 16]),
-    ] {
-        assert_eq!(
-            post(&gateway, &format!("/queues/{request}")).1,
-            json!({ "progress": progress }),
-            "{request}"
-        );
-    }
-    for count in [0, 5] {
-        let found = post(&gateway, &format!("/queues/purge?queue=jobs&since=1h&count={count}")).1;
-        assert_eq!(found["found"]["done"], count);
+    for request in ["purge?queue=jobs", "move?queue=jobs&to=aside", "purge?queue=$client/dash"] {
+        for count in [0, 5] {
+            let answer = post(&gateway, &format!("/queues/matching/{request}&count={count}")).1;
+            assert_eq!(answer["found"]["done"], count, "{request}");
+        }
     }
     assert_eq!(export(&gateway, "jobs", &[]).len(), 10);
 }

@@ -49,7 +49,7 @@ fn a_message_that_reaches_the_age_during_the_question_stays() {
     let mut desk = type_in(&gateway, &["purge", "dc", "--until", "2s"]);
     let is_counted = unwrapped(&desk.shows(&["[y/N]"])).contains("delete 2 of 2");
     eventually("the age", PATIENCE, || {
-        let body = gateway.get("/queues/search?queue=dc&until=2s").1;
+        let body = gateway.get("/queues/matching/search?queue=dc&until=2s").1;
         if body.contains("sensors/a") { Ok(()) } else { Err(body) }
     });
     desk.press("y\n");

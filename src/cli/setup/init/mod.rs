@@ -42,7 +42,7 @@ use trial::TrialOutcome;
 /// Where the service looks for its configuration.
 const SYSTEM_FOLDER: &str = "/etc/tidegate";
 /// The flags that `-h` leaves out on a terminal, so that it fits one screen.
-pub const RARE_FLAGS: [&str; 3] = ["tls_names", "renews", "receipts"];
+pub const RARE_FLAGS: [&str; 2] = ["tls_names", "renews"];
 
 /// The arguments of `tidegate init`. Most of them answer a question in advance.
 #[derive(Clone, Debug, Args)]
@@ -87,9 +87,6 @@ pub struct InitArgs {
     /// Day of the month the budget renews; default: 1.
     #[arg(long, value_name = "DAY", requires = "budget")]
     renews: Option<String>,
-    /// Has no effect: packs always get receipts.
-    #[arg(long, requires = "packs")]
-    receipts: bool,
     /// Sets up an unpacker for --metered gateways.
     #[arg(long, conflicts_with_all = ["listen", "tls_names", "devices", "user", "packs", "from_mosquitto"])]
     unpacker: bool,

@@ -62,23 +62,11 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
             return drop(spawn_local(search::peek(Rc::clone(reactor), name, count, reply)));
         }
         QueueRequest::Queues => Ok(QueueResponse::Queues(queues(broker))),
-        QueueRequest::Purge(name, count) => {
-            return drop(spawn_local(search::resume(
-                Rc::clone(reactor),
-                name,
-                QueueAction::Purge,
-                count,
-                reply,
-            )));
+        QueueRequest::Purge(name) => {
+            return drop(spawn_local(search::resume(Rc::clone(reactor), name, QueueAction::Purge, reply)));
         }
-        QueueRequest::Move(name, to, count) => {
-            return drop(spawn_local(search::resume(
-                Rc::clone(reactor),
-                name,
-                QueueAction::Move(to),
-                count,
-                reply,
-            )));
+        QueueRequest::Move(name, to) => {
+            return drop(spawn_local(search::resume(Rc::clone(reactor), name, QueueAction::Move(to), reply)));
         }
         QueueRequest::Delete(name) => {
             let deleted = broker.delete_link_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
