@@ -197,6 +197,9 @@ fn announce(loaded: &Loaded, access_part: Option<(String, u64)>) {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
+    if let Some(error) = &loaded.over_budget {
+        tracing::warn!("{error}. Until then, each reload is refused");
+    }
     if loaded.settings.is_local_only {
         tracing::info!("local only: without a listener line, other machines cannot connect");
     }

@@ -4,13 +4,11 @@
 //! which alternate between `sessions_max` and the other limits, until their sum *fits*: it takes at most half
 //! of the memory. Configured values are never changed.
 //!
-//! Invariant: under [`Fit::Machine`], no default is lower than that of an empty file, because a lower limit
-//! would hide retained messages or reject devices at the next start. Only connections are an exception: TLS and
-//! WebSocket make each so dear that a small board would run out of memory. Their handshakes and session state
-//! follow them.
+//! Invariant: no default is lower than that of an empty file, because a lower limit would hide retained messages
+//! or reject devices at the next start. So a limit that is set lower leaves room for the others, and one that is
+//! set higher takes none. Only connections are an exception: TLS and WebSocket make each so dear that a small
+//! board would run out of memory. Their handshakes and session state follow them.
 
-use tidegate_bridge::config::WRITE_BUFFER_BYTES_HIGH;
-use tidegate_bridge::config::pack::PackConfig;
 use tidegate_model::BrokerConfig;
 use tidegate_model::limits::unpack;
 use tidegate_model::text::units::Count;
@@ -18,7 +16,7 @@ use tidegate_model::text::units::Count;
 use super::Check;
 use super::memory::{handshakes_within, not_fitted, three_quarters};
 use crate::Listener;
-use crate::raw::{MIB, Raw, RawBridge, RawLimits};
+use crate::raw::{MIB, Raw, RawLimits};
 use crate::show::{memory_parts, memory_sum};
 
 /// Machines with more memory have the built-in defaults.
@@ -33,33 +31,29 @@ const BYTES_MAX: u64 = 1 << 40;
 /// The least that `limits.session_state_max` is if it was not set.
 const SESSION_STATE_BYTES_MIN: u64 = 4 * MIB;
 
-/// What has to fit into half of a small machine.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Fit {
-    /// The defaults alone. A limit that is set lower leaves room for the others, and one that is set higher
-    /// takes none.
-    Machine,
-    /// All that is configured, with listeners and bridges. Releases up to 0.14.0 had these lower defaults, so a
-    /// `memory_budget` may have been written for them.
-    Configuration,
-}
-
 /// The defaults on a machine with `memory` bytes. On a large one, an unpacker gets more connections.
 pub(super) fn choose(
     raw: &Raw,
-    fit: Fit,
     memory: Option<u64>,
     listeners: &[Listener],
     check: &Check<'_>,
 ) -> BrokerConfig {
-    match (memory.filter(|memory| *memory <= SMALL_MACHINE_BYTES_MAX), fit) {
-        (Some(memory), Fit::Machine) => of_small_machine(&raw.limits, memory, listeners, check),
-        (Some(memory), Fit::Configuration) => of_configuration(raw, memory, listeners, check),
-        (None, Fit::Machine) if !raw.unpack.is_empty() => {
-            with_connections(BrokerConfig::default(), unpack::CONNECTIONS_DEFAULT)
-        }
-        (None, _) => BrokerConfig::default(),
+    match memory.filter(|memory| *memory <= SMALL_MACHINE_BYTES_MAX) {
+        Some(memory) => of_small_machine(&raw.limits, memory, listeners, check),
+        None if raw.unpack.is_empty() => BrokerConfig::default(),
+        None => with_connections(BrokerConfig::default(), unpack::CONNECTIONS_DEFAULT),
     }
+}
+
+/// Takes back the further connections that an unpacker gets by default, and the session state for them.
+pub(super) fn without_further_connections(raw: &mut RawLimits, limits: &mut BrokerConfig, check: &Check<'_>) {
+    let usual = BrokerConfig::default();
+    if limits.connections_max <= usual.connections_max || check.origins.is_set("limits.connections_max") {
+        return;
+    }
+    *raw = filled(raw, &usual, check);
+    limits.connections_max = usual.connections_max;
+    limits.session_state_bytes_max = raw.session_state_max.0;
 }
 
 /// The configured `limits`, with `defaults` for those that follow the machine and were not set.
@@ -94,7 +88,7 @@ pub(super) fn filled(limits: &RawLimits, defaults: &BrokerConfig, check: &Check<
     all
 }
 
-/// The defaults under [`Fit::Machine`].
+/// The defaults on a machine with at most [`SMALL_MACHINE_BYTES_MAX`].
 fn of_small_machine(
     limits: &RawLimits,
     memory: u64,
@@ -121,17 +115,6 @@ fn of_small_machine(
         defaults.read_buffers_bytes_max = whole.read_buffers_bytes_max;
     }
     defaults
-}
-
-/// The defaults under [`Fit::Configuration`]. They must stay as they were released.
-fn of_configuration(raw: &Raw, memory: u64, listeners: &[Listener], check: &Check<'_>) -> BrokerConfig {
-    let links = raw.bridge.iter().map(|bridge| released_link_memory(bridge, &raw.limits));
-    let links = links.fold(0, u64::saturating_add);
-    first_fitting(memory, |step| {
-        let unpack = raw.unpack.iter().map(|unpack| unpack.filter.as_str().into()).collect();
-        let configured = BrokerConfig { unpack, ..in_force(&filled(&raw.limits, step, check)) };
-        fitted_sum(&configured, listeners).saturating_add(links)
-    })
 }
 
 /// The first step whose `sum` fits a machine with `memory` bytes, or else the last step.
@@ -206,22 +189,4 @@ fn lower_of(a: &BrokerConfig, b: &BrokerConfig) -> BrokerConfig {
         store_queue_bytes_max: a.store_queue_bytes_max.min(b.store_queue_bytes_max),
         ..BrokerConfig::default()
     }
-}
-
-/// The bytes that [`Fit::Configuration`] counts for a bridge's links.
-fn released_link_memory(bridge: &RawBridge, limits: &RawLimits) -> u64 {
-    let packet = bridge.packet_max.unwrap_or(limits.packet_max).0;
-    let links = bridge.upstream.len().max(1) as u64;
-    let inbound = if bridge.r#in.is_empty() { 0 } else { bridge.inbound_window.0 / links };
-    let packets = packet.saturating_mul(inbound.saturating_add(2));
-    let priorities = || bridge.out.iter().filter_map(|rule| rule.priority.as_deref());
-    let is_used = |priority: &str| priorities().any(|word| word.eq_ignore_ascii_case(priority));
-    // Normal priority always has a queue. Each of these adds another.
-    let further_queues = [is_used("high"), is_used("low"), bridge.live_first];
-    let queues = 1 + further_queues.into_iter().filter(|exists| *exists).count() as u64;
-    packets
-        .saturating_add(bridge.inflight_bytes_max.0.saturating_mul(queues))
-        .saturating_add(WRITE_BUFFER_BYTES_HIGH as u64)
-        .saturating_add(bridge.pack.as_ref().map_or(0, |_| PackConfig::memory_bytes(queues)))
-        .saturating_mul(links)
 }

@@ -349,23 +349,6 @@ fn a_default_follows_the_bound_that_it_must_not_exceed() {
 }
 
 #[test]
-fn a_memory_sum_above_the_budget_is_refused_part_by_part() {
-    let case = Case::new("limits.memory_budget = '100MiB'");
-    let said = case.complaint();
-    assert!(said.starts_with("t.toml:1: limits.memory_budget: the other limits allow "), "{said}");
-    assert!(
-        said.contains("retained messages") && said.contains("64.0 MiB") && said.contains("\n  sum"),
-        "{said}"
-    );
-    let sum = BrokerConfig::default().memory_worst_case();
-    let is_warned = |budget: u64| {
-        let warnings = Case::new(&format!("limits.memory_budget = {budget}")).load().unwrap().warnings;
-        warnings.iter().any(|warning| warning.contains("more than limits.memory_budget"))
-    };
-    assert!(!is_warned(sum) && is_warned(sum - 1));
-}
-
-#[test]
 fn the_data_folder_is_the_one_that_the_system_provides() {
     let folder = |root, variables: &[(&str, &str)]| {
         let variables = variables.iter().map(|(n, v)| ((*n).into(), (*v).into())).collect();

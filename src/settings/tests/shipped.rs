@@ -116,7 +116,7 @@ fn every_example_loads() {
             let loaded = load(Some(&path), &Environment::default(), &Overrides::default());
             let loaded = loaded.unwrap_or_else(|error| panic!("{error}"));
             assert!(!loaded.settings.bridges.is_empty());
-            assert_eq!(loaded.warnings.iter().find(|warning| warning.contains("memory_budget")), None);
+            assert_eq!(loaded.over_budget, None);
             count += 1;
         }
     }

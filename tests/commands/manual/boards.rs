@@ -39,17 +39,15 @@ fn load_on(mib: u64, file: Option<&Path>) -> Loaded {
     load(file, &board, &Overrides::default()).unwrap_or_else(|error| panic!("on {mib} MiB: {error}"))
 }
 
-/// On each board, `file` has no unset limit below that of an empty file. If it sets none, it gets no warning
-/// about the sum.
+/// On each board, `file` fits its budget, and has no unset limit below that of an empty file. If it sets none, it
+/// gets no warning about the sum.
 fn assert_keeps_the_defaults(file: &Path) {
     let text = std::fs::read_to_string(file).unwrap();
     for mib in BOARDS_MIB {
         let empty = scalable(&load_on(mib, None).settings.limits);
         let loaded = load_on(mib, Some(file));
         let is_set = |key: &str| loaded.is_set(&format!("limits.{key}"));
-        if is_set("memory_budget") {
-            continue;
-        }
+        assert_eq!(loaded.over_budget, None, "on {mib} MiB:\n{text}");
 
         let has_handshakes = loaded.settings.listeners.iter().any(Listener::needs_handshake);
         for ((key, value), (_, default)) in scalable(&loaded.settings.limits).into_iter().zip(empty) {

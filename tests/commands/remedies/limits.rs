@@ -35,11 +35,23 @@ fn both_remedies_for_a_covered_queue_rule_keep_the_backlog() {
 }
 
 #[test]
-fn a_memory_budget_without_room_for_the_checksums_of_two_files_only_gets_a_warning() {
-    // The least that 0.5.0, which had no checksums, accepted for this site.
-    const BUDGET: &str = "418472KiB";
-    let mut site = Site::start(BACKLOG_FILE);
-    site.restart_with(&format!("{BACKLOG_FILE}[limits]\nmemory_budget = '{BUDGET}'"));
-    site.gateway.await_line(&["more than limits.memory_budget"]);
-    site.assert_nothing_is_lost();
+fn a_sum_above_the_memory_budget_stops_check_and_reload_but_no_start() {
+    const EXCESS: &str = "more than this budget of 20MiB";
+    let options = GatewayOptions::new().expect_error("was not reloaded");
+    let gateway = options.config("[limits]\nmemory_budget = '20MiB'\n").start();
+    gateway.await_line(&["WARN", EXCESS]);
+    gateway.assert_serves();
+    assert!(gateway.run(&["status"]).status.success());
+
+    let [checked, reloaded] = ["check", "reload"].map(|command| gateway.run(&[command]));
+    for done in [&checked, &reloaded] {
+        let names_a_key = done.output.contains("limits.sessions_max (now ");
+        assert!(done.status.code() == Some(2) && done.output.contains(EXCESS) && names_a_key, "{done:?}");
+    }
+
+    let advised = reloaded.output.split_once("Raise it to ").unwrap().1.split_once(',').unwrap().0;
+    let file = gateway.folder().join("tidegate.toml");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("20MiB", advised)).unwrap();
+    let reloaded = gateway.run(&["reload"]);
+    assert!(reloaded.status.success(), "{reloaded:?}");
 }
