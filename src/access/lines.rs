@@ -7,7 +7,6 @@ pub(crate) const LINE_BYTES_MAX: usize = 16 << 10;
 
 /// The lines of a text that are neither blank nor comments, with their numbers from 1.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = (u32, &str)> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     (1..).zip(text.lines()).filter(|(_, line)| {
         let line = line.trim_start();
         !line.is_empty() && !line.starts_with('#')
@@ -91,7 +90,7 @@ mod tests {
 
     #[test]
     fn comments_and_empty_lines_say_nothing() {
-        let found: Vec<_> = lines("\u{feff}a\n\n  # b\n  c\r\n#d\ne # f").collect();
+        let found: Vec<_> = lines("a\n\n  # b\n  c\r\n#d\ne # f").collect();
         assert_eq!(found, [(1, "a"), (4, "  c"), (6, "e # f")]);
     }
 }

@@ -1,7 +1,6 @@
 //! Recognizes the configuration that the Debian package installs, before anybody has set a gateway up in it.
 
-use std::fs;
-
+use tidegate_files::text;
 use tidegate_settings::Loaded;
 
 const PACKAGED_CONFIG: &str = include_str!("../../cross/debian/tidegate.toml");
@@ -10,7 +9,7 @@ const PACKAGED_CONFIG: &str = include_str!("../../cross/debian/tidegate.toml");
 pub(crate) fn is_only_file(loaded: &Loaded) -> bool {
     let [file] = &loaded.files[..] else { return false };
     // A pipe can be read only once.
-    file.is_file() && fs::read_to_string(file).is_ok_and(|text| is_unchanged(&text))
+    file.is_file() && text::read(file, text::FILE_BYTES_MAX).is_ok_and(|text| is_unchanged(&text))
 }
 
 /// Whether `text` differs from the package's file at most in its comments.

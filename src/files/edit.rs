@@ -1,13 +1,13 @@
 //! Replaces a small text file atomically and durably.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::text;
+use crate::text::{self, TextError};
 
 /// The mode of the new file: only the process's own user may read and write it.
 const MODE: u32 = 0o600;
@@ -36,16 +36,12 @@ pub fn edit(path: &Path, bytes_max: u64, change: impl FnOnce(&str) -> String) ->
 /// # Errors
 /// As [`edit`].
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    match File::open(path) {
-        Ok(file) => drop(file.take(bytes_max + 1).read_to_end(&mut bytes)?),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
+    match text::read(path, bytes_max) {
+        Ok(text) => Ok(text),
+        Err(TextError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(TextError::Io(error)) => Err(error),
+        Err(fault) => Err(io::Error::new(io::ErrorKind::InvalidData, fault)),
     }
-    if bytes.len() as u64 > bytes_max {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("is longer than {bytes_max} bytes")));
-    }
-    text::decode(&bytes).map_err(|fault| io::Error::new(io::ErrorKind::InvalidData, fault))
 }
 
 fn write(fresh: &Path, text: &str) -> io::Result<()> {

@@ -1,11 +1,46 @@
-//! Decodes text files: UTF-8 and UTF-16, with or without a byte-order mark, and any line ending.
+//! Reads text files: UTF-8, and UTF-16 with its byte-order mark. Lines end with LF or CR LF.
 //!
-//! Legacy code pages cannot be detected reliably, so they are refused with the command that converts them.
+//! No encoding is guessed, and no byte is replaced: anything else is refused with its line and the remedy.
 //! Confusable and invisible characters, such as a non-breaking space, are named in error messages.
 
 use std::fmt;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
 
-/// The error for a file that is not text, or whose encoding cannot be determined.
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
+
+use crate::rights::cannot_read;
+
+/// The largest text file that is read, unless its reader has a bound of its own.
+pub const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Why a text cannot be read. The message follows the name of the file.
+#[derive(Debug, thiserror::Error)]
+pub enum TextError {
+    /// The system has refused to open or read the file.
+    #[error("cannot be read: {0}")]
+    Io(#[from] io::Error),
+    /// The file has more bytes than this bound.
+    #[error("is larger than {0} bytes")]
+    TooLarge(u64),
+    /// The bytes are no text.
+    #[error(transparent)]
+    NotText(#[from] Unreadable),
+}
+
+impl TextError {
+    /// What is wrong with the file at `path`, with the command that opens it to this user if that helps.
+    pub fn explain(self, path: &Path) -> Unreadable {
+        match self {
+            Self::Io(error) => Unreadable { line: 0, what: cannot_read(path, &error) },
+            Self::TooLarge(_) => Unreadable { line: 0, what: self.to_string() },
+            Self::NotText(fault) => fault,
+        }
+    }
+}
+
+/// What is wrong with a text file, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable {
     /// The first line that is wrong, from 1; 0: the file as a whole.
@@ -27,77 +62,100 @@ impl std::error::Error for Unreadable {}
 
 const REMEDY: &str = "save the file as UTF-8";
 
+/// Reads and [decodes](decode) a file of at most `bytes_max`.
+///
+/// # Errors
+/// See [`TextError`].
+pub fn read(path: &Path, bytes_max: u64) -> Result<String, TextError> {
+    read_from(File::open(path)?, bytes_max)
+}
+
+/// As [`read`], for a file that is open.
+///
+/// # Errors
+/// See [`TextError`].
+pub fn read_from(input: impl Read, bytes_max: u64) -> Result<String, TextError> {
+    Ok(decode(&bounded(input, bytes_max)?)?)
+}
+
+/// The content of a file that may also be binary, such as a key.
+///
+/// # Errors
+/// If the file cannot be read, or is larger than `bytes_max`.
+pub fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, TextError> {
+    bounded(File::open(path)?, bytes_max)
+}
+
+fn bounded(input: impl Read, bytes_max: u64) -> Result<Vec<u8>, TextError> {
+    let mut bytes = Vec::new();
+    input.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > bytes_max { Err(TextError::TooLarge(bytes_max)) } else { Ok(bytes) }
+}
+
 /// Decodes the content of a file, without its byte-order mark.
 ///
 /// # Errors
-/// If the bytes are not text in UTF-8 or UTF-16. The error includes the remedy.
+/// If the bytes are invalid, have a NUL, or separate their lines only by CR. The error includes the remedy.
 pub fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
-    let whole = |what: String| Unreadable { line: 0, what };
-    if !bytes.is_empty() && bytes.iter().all(|byte| *byte == 0) {
-        let what =
-            "contains only NUL bytes: its content was lost, perhaps in a power cut; restore it from a copy";
-        return Err(whole(what.into()));
+    let mut decoder = UTF_8.new_decoder();
+    let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut text = String::with_capacity(room.unwrap_or_default());
+    let (result, taken) = decoder.decode_to_string_without_replacement(bytes, &mut text, true);
+
+    let whole = |what: &str| Err(Unreadable { line: 0, what: what.to_owned() });
+    let after = |before: &str, what: String| Err(Unreadable { line: before.matches('\n').count() + 1, what });
+    if let Some((before, _)) = text.split_once('\0') {
+        if bytes.iter().all(|byte| *byte == 0) {
+            return whole(
+                "contains only NUL bytes: its content was lost, perhaps in a power cut; restore it from a copy",
+            );
+        }
+        let cause = "it is damaged, or in UTF-16 without a byte-order mark, or in UTF-32";
+        return after(before, format!("contains a NUL byte, so {cause}; {REMEDY}"));
     }
-    if let Some((units, is_big)) = utf16(bytes) {
-        let unit = |pair: &[u8]| {
-            let pair = [pair[0], pair.get(1).copied().unwrap_or(0)];
-            if is_big { u16::from_be_bytes(pair) } else { u16::from_le_bytes(pair) }
-        };
-        let text = String::from_utf16(&units.chunks(2).map(unit).collect::<Vec<_>>());
-        return match text {
-            Ok(text) if units.len().is_multiple_of(2) && !text.contains('\0') => {
-                Ok(normalize_line_ends(text))
-            }
-            _ => Err(whole(format!("looks like UTF-16 and is damaged, or it is UTF-32; {REMEDY}"))),
-        };
+    match result {
+        DecoderResult::InputEmpty => {}
+        DecoderResult::Malformed(bad, beyond) if decoder.encoding() == UTF_8 => {
+            let byte = bytes[taken.saturating_sub(usize::from(bad + beyond))];
+            return after(
+                &text,
+                format!(
+                    "is not UTF-8: byte 0x{byte:02X} comes from an old code page, such as that of Windows; {REMEDY}, \
+                 or convert it: iconv -f WINDOWS-1252 -t UTF-8 FILE > NEWFILE"
+                ),
+            );
+        }
+        _ => return after(&text, format!("is damaged UTF-16; {REMEDY}")),
     }
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    match str::from_utf8(bytes) {
-        Ok(text) => match text.find('\0') {
-            Some(at) => Err(Unreadable {
-                line: line_of(&bytes[..at]),
-                what: "contains a NUL byte, so it is damaged or not a text file".into(),
-            }),
-            None => Ok(normalize_line_ends(text.to_owned())),
-        },
-        Err(error) => Err(code_page(bytes, error.valid_up_to())),
+
+    // Such a file would be one line, and with a comment at its start an ACL without rules.
+    let inner = text.trim();
+    if inner.contains('\r') && !inner.contains('\n') {
+        return whole(
+            "has a carriage return (CR) alone between its lines; save the file with LF or CR LF, or convert it: \
+             tr '\\r' '\\n' < FILE > NEWFILE",
+        );
     }
+    text.shrink_to_fit();
+    Ok(text)
 }
 
-/// Detects UTF-16. Returns the bytes after any byte-order mark, and whether they are big-endian. Without a
-/// mark, the zero bytes of ASCII characters decide.
-fn utf16(bytes: &[u8]) -> Option<(&[u8], bool)> {
-    if let Some(rest) = bytes.strip_prefix(b"\xff\xfe") {
-        return Some((rest, false));
+/// As [`decode`], for one line of a stream that is split at the byte of LF.
+///
+/// # Errors
+/// Also if the line has the mark of UTF-16, which cannot be split in that way.
+pub fn decode_line(bytes: &[u8]) -> Result<String, Unreadable> {
+    if Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8) {
+        let what = format!("is in UTF-16; {REMEDY}, or convert it: iconv -f UTF-16 -t UTF-8 FILE > NEWFILE");
+        return Err(Unreadable { line: 0, what });
     }
-    if let Some(rest) = bytes.strip_prefix(b"\xfe\xff") {
-        return Some((rest, true));
-    }
-    let zeros = |first: usize| bytes.iter().skip(first).step_by(2).filter(|byte| **byte == 0).count();
-    let most = bytes.len() / 2 * 2 / 3;
-    match (zeros(0), zeros(1)) {
-        (high, 0) if high > most => Some((bytes, true)),
-        (0, high) if high > most => Some((bytes, false)),
-        _ => None,
-    }
+    decode(bytes)
 }
 
-/// Converts the line ends of old systems, a carriage return alone, to line feeds.
-fn normalize_line_ends(text: String) -> String {
-    if text.contains('\r') && !text.contains('\n') { text.replace('\r', "\n") } else { text }
-}
-
-fn line_of(before: &[u8]) -> usize {
-    before.iter().filter(|byte| **byte == b'\n').count() + 1
-}
-
-fn code_page(bytes: &[u8], at: usize) -> Unreadable {
-    let what = format!(
-        "is not UTF-8: byte 0x{:02X} comes from an old code page, such as that of Windows; {REMEDY}, or convert it: iconv -f \
-         WINDOWS-1252 -t UTF-8 FILE > NEWFILE",
-        bytes[at]
-    );
-    Unreadable { line: line_of(&bytes[..at]), what }
+/// The text of `bytes` with a placeholder for each invalid byte. This is only for searching a file whose other
+/// parts may be wrong, as for its passwords or its PEM sections.
+pub fn searchable(bytes: &[u8]) -> String {
+    UTF_8.decode(bytes).0.into_owned()
 }
 
 /// Characters that look like others, and what to type instead.
@@ -159,13 +217,12 @@ mod tests {
             marked.as_bytes().to_vec(),
             wide(&marked, u16::to_le_bytes),
             wide(&marked, u16::to_be_bytes),
-            wide(TEXT, u16::to_le_bytes),
-            wide(TEXT, u16::to_be_bytes),
-            TEXT.replace('\n', "\r").into_bytes(),
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(TEXT), "{bytes:x?}");
         }
-        assert_eq!(decode(b"").as_deref(), Ok(""));
+        for text in ["", "a\r\nb\r\n", "one line\r", "\u{fffd}"] {
+            assert_eq!(decode(text.as_bytes()).as_deref(), Ok(text));
+        }
     }
 
     #[test]
@@ -176,7 +233,24 @@ mod tests {
         assert!(said(&[0; 40]).contains("only NUL bytes"));
         assert!(said(b"a\nb\0c").starts_with("line 2: contains a NUL byte"));
         assert!(said(&wide("\u{feff}a\0b\0", u16::to_le_bytes)).contains("UTF-32"));
-        assert!(said(b"\xff\xfea\0b").contains("damaged"));
+        assert!(said(b"\xff\xfea\0b").contains("damaged UTF-16"));
+        assert!(said(b"\xef\xbb\xbf\xef\xbf\xbd\n\n\xc3").starts_with("line 3: is not UTF-8: byte 0xC3"));
+        for unmarked in [wide(TEXT, u16::to_le_bytes), wide(TEXT, u16::to_be_bytes)] {
+            assert!(said(&unmarked).contains("UTF-16 without a byte-order mark"));
+        }
+    }
+
+    #[test]
+    fn lines_that_only_a_carriage_return_separates_are_refused() {
+        for text in ["# rules\rdeny all #\r", "# rules\rdeny all #\r\n"] {
+            assert!(decode(text.as_bytes()).unwrap_err().what.contains("(CR) alone"), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn an_input_is_read_up_to_its_bound() {
+        assert_eq!(read_from(&b"abc"[..], 3).unwrap(), "abc");
+        assert!(matches!(read_from(io::repeat(b'a'), 3), Err(TextError::TooLarge(3))));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use tidegate_files::text::Unreadable;
+use tidegate_files::text::TextError;
 
 /// Where a key was last set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,8 +65,9 @@ impl SettingsError {
         Self::new(KeySource::BuiltIn, "", what)
     }
 
-    /// The error for a file that cannot be decoded as text.
-    pub(crate) fn unreadable(file: &Path, fault: Unreadable) -> Self {
+    /// The error for a file that cannot be read as text.
+    pub(crate) fn unreadable(file: &Path, error: TextError) -> Self {
+        let fault = error.explain(file);
         let place = match fault.line {
             0 => KeySource::File(file.into()),
             line => KeySource::Line(file.into(), line),

@@ -20,4 +20,5 @@ pub mod screen;
 mod session_end;
 mod support;
 pub mod terminal;
+mod text_files;
 mod version;

@@ -20,6 +20,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use tidegate_files::text::{self, Unreadable};
 use tidegate_model::message::dead_letter::ORIGIN;
 use tokio::sync::mpsc;
 
@@ -142,6 +143,8 @@ enum LineError {
     Json(#[from] serde_json::Error),
     #[error(transparent)]
     Base64(#[from] base64::DecodeError),
+    #[error("it {}", .0.what)]
+    NotText(Unreadable),
     #[error("expected payload or payload_base64")]
     NoPayload,
     #[error("its topic has {0} bytes, and a topic can have at most {TOPIC_BYTES_MAX}")]
@@ -154,7 +157,9 @@ enum LineError {
 struct ImportError(usize, LineError);
 
 /// Parses the lines of an import.
-fn read(body: &str) -> Result<Vec<Imported>, ImportError> {
+fn read(body: impl AsRef<[u8]>) -> Result<Vec<Imported>, ImportError> {
+    let body = text::decode(body.as_ref())
+        .map_err(|fault| ImportError(fault.line.max(1), LineError::NotText(fault)))?;
     let lines = (1..).zip(body.lines()).filter(|(_, line)| !line.trim().is_empty());
     let message = |line: &str| {
         let line: Line = serde_json::from_str(line)?;
@@ -194,7 +199,7 @@ async fn import(
     Path(queue): Path<String>,
     by: Option<Extension<Actor>>,
     user: Option<Extension<User>>,
-    body: String,
+    body: Bytes,
 ) -> Result<Json<Value>> {
     let messages = read(&body).map_err(|error| {
         let text = error.to_string();

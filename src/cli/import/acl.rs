@@ -71,7 +71,6 @@ impl Acl {
 /// Parses the `text` of the ACL file named `file`. The report gets a finding for each rule that cannot be
 /// carried over exactly, and one with the number of rules.
 pub(crate) fn convert(file: &str, text: &str, report: &mut Report) -> Acl {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = Reader { file, user: None, rules: Vec::new(), report };
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();

@@ -10,7 +10,7 @@ use tidegate_access::error::{HashError, UserNameError};
 use tidegate_bridge::presence::StateTopicError;
 use tidegate_files::links::LinkError;
 use tidegate_files::rights::user_name;
-use tidegate_files::text::Unreadable;
+use tidegate_files::text::TextError;
 use tidegate_model::topic::TopicError;
 
 use super::value::shown;
@@ -32,12 +32,10 @@ pub enum ReadError {
     Link(LinkError),
     #[error("is a folder; name the file in it")]
     IsFolder,
-    #[error("is larger than {0} bytes; this cannot be a configuration")]
-    TooLarge(u64),
     #[error("holds more than {0} files")]
     TooManyFiles(usize),
     #[error(transparent)]
-    NotText(#[from] Unreadable),
+    NotText(TextError),
     #[error("cannot be read: {0}")]
     Io(io::Error),
 }

@@ -213,8 +213,6 @@ impl Reader<'_> {
             .files
             .read_conf(path)
             .map_err(|error| ImportError { place: name.clone(), what: error.to_string() })?;
-        // Editors on Windows may begin the file with a byte order mark.
-        let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
         if text.trim().is_empty() {
             let what = "the file is empty, so the defaults apply: was it lost in a copy?";
             self.report.whole(&name, "(nothing)", LineOutcome::Differs, what);

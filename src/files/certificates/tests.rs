@@ -1,3 +1,5 @@
+use std::fs;
+
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use super::*;
@@ -63,7 +65,8 @@ fn files_are_read_as_people_save_them() {
         format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
     };
     let indented = |text: &str| text.replace('\n', "\r\n   ").into_bytes();
-    for change in [wide, indented] {
+    let commented = |text: &str| [b"# f\xfcr alle\n", text.as_bytes()].concat();
+    for change in [wide, indented, commented] {
         Files::new(&change(&certificate), &change(&key)).load().unwrap();
     }
 }
@@ -81,6 +84,8 @@ fn what_is_no_certificate_and_no_key_is_named() {
     assert!(said(&certificate, &locked).contains("passphrase"));
     let binary = Files::new(b"\x30\x82\x01\x02", key.as_bytes()).complaint();
     assert!(binary.contains("openssl x509 -inform der"), "{binary}");
+    let unmarked: Vec<u8> = key.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert!(Files::new(certificate.as_bytes(), &unmarked).complaint().contains("UTF-16 without"));
     let short = [&[0x30, 0x77][..], &[1; 0x77]].concat();
     assert!(Files::new(certificate.as_bytes(), &short).complaint().contains("openssl pkey"));
     let (other, _) = pair(|_| {});

@@ -107,7 +107,6 @@ pub(super) fn assert_each_line_is_reported(files: &Memory, import: &Import) {
         if !path.ends_with("mosquitto.conf") && !found.keys().any(|(known, _)| *known == file) {
             continue;
         }
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         for (number, line) in (1..).zip(text.lines()) {
             let is_option = !line.trim().is_empty() && !line.trim().starts_with('#');
             let count = found.get(&(file.clone(), number)).copied().unwrap_or(0);

@@ -10,6 +10,7 @@ use anyhow::{Context, anyhow, bail};
 use serde_json::Value;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::request::queues::QueueResponse;
+use tidegate_files::text::decode_line;
 use tidegate_model::text::counted;
 use tidegate_model::text::url::encode_segment;
 
@@ -74,8 +75,10 @@ struct Import {
 impl Import {
     fn all(&mut self, lines: impl BufRead) -> anyhow::Result<()> {
         let mut bytes = 0;
-        for (number, line) in (1..).zip(lines.lines()) {
+        for (number, line) in (1..).zip(lines.split(b'\n')) {
             let line = line.map_err(|error| self.bad_line(number, &error.to_string()))?;
+            let line =
+                decode_line(&line).map_err(|fault| self.bad_line(number, &format!("it {}", fault.what)))?;
             if line.trim().is_empty() {
                 continue;
             }

@@ -14,8 +14,7 @@ use rcgen::{
     KeyUsagePurpose, SanType, date_time_ymd,
 };
 use tidegate_bridge::io::diagnose::Certificate;
-use tidegate_files::certificates::certificates;
-use tidegate_files::rights::cannot_read;
+use tidegate_files::certificates::{certificates, pem_text};
 use tidegate_files::system_clock::date;
 use tidegate_model::SharedSort;
 use tidegate_model::time::DATE_MIN;
@@ -147,7 +146,7 @@ fn needs_root(path: &Path) -> anyhow::Result<()> {
 pub(super) fn read_key(path: &Path) -> anyhow::Result<KeyPair> {
     needs_root(path)?;
     let shown = path.display();
-    let text = fs::read_to_string(path).map_err(|error| anyhow!("{shown}: {}", cannot_read(path, &error)))?;
+    let text = pem_text(path).with_context(|| shown.to_string())?;
     KeyPair::from_pem(&text).ok().with_context(|| {
         format!("{shown}: expected an ECDSA or RSA key without a passphrase, as `openssl genpkey` writes it")
     })

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::io::Read;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use tidegate_access::users::check_name;
 use tidegate_files::text;
 use tidegate_settings::ACCESS_FILE_BYTES_MAX;
@@ -21,12 +21,7 @@ pub struct Batch {
 /// Validates all lines before anything is changed. Skips blank lines and comments. Drops blanks around user
 /// names and, without `keep_blanks`, around passwords.
 pub fn batch(input: impl Read, keep_blanks: bool) -> anyhow::Result<Batch> {
-    let mut bytes = Vec::new();
-    input.take(ACCESS_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).context("standard input cannot be read")?;
-    if bytes.len() as u64 > ACCESS_FILE_BYTES_MAX {
-        bail!("standard input is longer than {ACCESS_FILE_BYTES_MAX} bytes; nothing was changed");
-    }
-    let text = text::decode(&bytes).context("standard input")?;
+    let text = text::read_from(input, ACCESS_FILE_BYTES_MAX).context("standard input")?;
     let mut batch = Batch::default();
     let mut seen: HashMap<&str, usize> = HashMap::new();
     let is_entry = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
@@ -87,6 +82,7 @@ mod tests {
             assert!(error.contains(said) && error.ends_with("nothing was changed"), "{error}");
         }
         let endless = io::repeat(b'x');
-        assert!(batch(endless, false).unwrap_err().to_string().contains("standard input is longer than"));
+        let error = format!("{:#}", batch(endless, false).unwrap_err());
+        assert!(error.contains("standard input: is larger than"), "{error}");
     }
 }
