@@ -64,14 +64,14 @@ fn an_outage_is_one_sentence_for_people_and_a_condition_for_scripts() {
     let (_, health) = gateway.get("/health");
     assert!(health.contains("degraded") && health.contains("Bridge central has been offline"), "{health}");
 
-    let alert = gateway.run(&["status", "--alert", "away=1h", "--alert", "waiting=5"]);
+    let alert = gateway.run(&["status", "--alert", "offline=1h", "--alert", "waiting=5"]);
     assert_eq!(
         (alert.status.code(), alert.output.as_str()),
         (Some(2), "gateway: 5 messages are queued for bridges\n")
     );
-    let silent = gateway.run(&["status", "--alert", "away=1h", "--alert", "waiting=6"]);
+    let silent = gateway.run(&["status", "--alert", "offline=1h", "--alert", "waiting=6"]);
     assert_eq!((silent.status.code(), silent.output.lines().count()), (Some(0), 1), "{}", silent.output);
-    let wrong = gateway.run(&["status", "--alert", "away=15"]).output;
+    let wrong = gateway.run(&["status", "--alert", "offline=15"]).output;
     assert!(wrong.contains("15 needs a unit"), "{wrong}");
 }
 

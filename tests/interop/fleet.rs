@@ -122,7 +122,7 @@ fn the_datacenter_sees_which_gateways_are_gone_full_or_refuse_a_device() {
     assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
     assert!(text.contains("  offline  ") && text.contains("login_refused:pump-3"), "{text}");
     eprintln!("{text}");
-    assert_eq!(central.ask(&["--alert", "away=1h"]), (Some(0), String::new()));
-    let (code, line) = central.ask(&["--alert", "away=0s"]);
+    assert_eq!(central.ask(&["--alert", "offline=1h"]), (Some(0), String::new()));
+    let (code, line) = central.ask(&["--alert", "offline=0s"]);
     assert!(code == Some(2) && line.contains("gateway-0 has been offline"), "{line}");
 }

@@ -21,9 +21,7 @@ pub(crate) mod upgrade;
 pub(crate) mod write;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError,
-};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 
 use redb::{
     Builder, CompactionMode, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
@@ -62,10 +60,6 @@ pub(crate) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta
 pub const FILES: TableDefinition<&str, &[u8]> = TableDefinition::new("backup_files");
 /// The key of the checkpoint in [`META`].
 pub(crate) const META_KEY: &str = "checkpoint";
-
-/// Key in [`META`]: the last checkpoint of a release that knows filters. Older releases remove segments and
-/// leave their filters.
-pub(crate) const FILTERS_KEY: &str = "filters";
 
 /// Passes of one compaction: where large pages lie in the way, one is not enough.
 const COMPACT_PASSES_MAX: u32 = 4;
@@ -203,8 +197,6 @@ pub struct Cold {
     database: RwLock<Option<Database>>,
     /// Counts checkpoints that changed or removed segments.
     generation: AtomicU64,
-    /// The key from which filters are still to be checked for a missing segment.
-    stale_filters: Mutex<Option<SegmentKey>>,
 }
 
 /// Shared access to the open database.
@@ -223,23 +215,12 @@ impl Cold {
     pub fn open(region: Arc<Region>, cache_bytes: usize) -> Result<Self, StoreError> {
         let database = open_database(OffsetBackend(region.clone()), cache_bytes)?;
         region.count_pages();
-        Ok(Self {
-            region,
-            cache_bytes,
-            database: RwLock::new(Some(database)),
-            generation: AtomicU64::new(0),
-            stale_filters: Mutex::new(None),
-        })
+        Ok(Self { region, cache_bytes, database: RwLock::new(Some(database)), generation: AtomicU64::new(0) })
     }
 
     /// A counter that changes whenever cached segments may be out of date.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
-    }
-
-    /// The key from which filters are still to be checked for a missing segment.
-    pub(crate) fn stale_filters(&self) -> MutexGuard<'_, Option<SegmentKey>> {
-        self.stale_filters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Invalidates cached segments after a checkpoint that changed some. Must be called before the index
@@ -295,9 +276,6 @@ impl Cold {
         let mut loaded = Loaded { meta: self.meta()?, ..Loaded::default() };
         let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
         let table = tx.open_table(META).map_err(redb_error("open a table"))?;
-        let seen = table.get(FILTERS_KEY).map_err(redb_error("read"))?;
-        let is_ours = seen.is_some_and(|seen| seen.value() == loaded.meta.serial.to_le_bytes());
-        *self.stale_filters() = (!is_ours).then_some(SegmentKey::default());
         if table.get(backlog_ids::OWNER_KEY).map_err(redb_error("read"))?.is_some() {
             return Err(StoreError::Options(
                 "the file is a backlog file of another store, not a store: check `file` of [[backlog]] and store.file".into(),

@@ -14,8 +14,8 @@ use super::segment::{
     INLINE_BYTES_MAX, Index, PACKS, Packer, SegmentKey, VALUE_BYTES_MAX, chunk_key, segment_key, split_key,
 };
 use super::{
-    BODY, Cold, DELETED, FILTER, FILTERS_KEY, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX,
-    SHARE, damaged, encode_queue, redb_error,
+    BODY, Cold, DELETED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
+    encode_queue, redb_error,
 };
 use crate::error::StoreError;
 use crate::hot::large_rows::is_much_shorter;
@@ -91,9 +91,7 @@ pub(crate) fn write_checkpoint(
         next_pack: before.next_pack,
     };
     let mut written = Written { meta, ..Written::default() };
-    let stale = *cold.stale_filters();
     let filters;
-    let still_stale;
     {
         let mut tables = Tables::open(&tx)?;
         tables.packing = snapshot.packing;
@@ -105,7 +103,6 @@ pub(crate) fn write_checkpoint(
         }
         tables.write_shares()?;
         filters = tables.write_filters(found, snapshot.is_last, &mut written)?;
-        still_stale = tables.remove_stale_filters(stale)?;
         tables.remove_queues(&snapshot.deleted, &mut written)?;
         // In the table's order each page is written once. In another one the small cache writes a page for
         // nearly every row.
@@ -116,15 +113,12 @@ pub(crate) fn write_checkpoint(
         }
         let mut table = tx.open_table(META).map_err(redb_error("open a table"))?;
         table.insert(META_KEY, written.meta.encode().as_slice()).map_err(redb_error("write"))?;
-        let serial = written.meta.serial.to_le_bytes();
-        table.insert(FILTERS_KEY, serial.as_slice()).map_err(redb_error("write"))?;
         if let Some(known) = &snapshot.known {
             table.insert(KNOWN_KEY, known.as_slice()).map_err(redb_error("write"))?;
         }
     }
     tx.commit().map_err(redb_error("commit"))?;
     found.forget(&filters);
-    *cold.stale_filters() = still_stale;
     Ok(written)
 }
 

@@ -1,5 +1,4 @@
-//! The filter table: written with segments or later, consulted by readers, and cleared of filters that an
-//! older release has left behind.
+//! The filter table: written with segments or later, and consulted by readers.
 
 use std::ops::Bound;
 
@@ -14,9 +13,6 @@ use crate::cold::redb_error;
 use crate::cold::segment::{Index, SegmentKey, split_key};
 use crate::cold::write::{Tables, Written};
 use crate::error::StoreError;
-
-/// Filters that one checkpoint checks for a missing segment.
-const STALE_PER_CHECKPOINT: usize = 1024;
 
 /// The part of a segment that a query has to read.
 pub struct SegmentQuery {
@@ -109,31 +105,5 @@ impl Tables<'_> {
         }
         cursor.close().map_err(redb_error("write"))?;
         Ok(count)
-    }
-
-    /// Checks a bounded number of filters from the key `from` on, and removes those without a segment.
-    /// Returns the key at which to continue.
-    pub(crate) fn remove_stale_filters(
-        &mut self,
-        from: Option<SegmentKey>,
-    ) -> Result<Option<SegmentKey>, StoreError> {
-        let Some(from) = from else { return Ok(None) };
-        let mut stale = Vec::new();
-        let mut seen = 0;
-        let mut last = from;
-        for item in self.filter.range(&from..).map_err(redb_error("read"))? {
-            last = *item.map_err(redb_error("read"))?.0.value();
-            if self.index.get(&last).map_err(redb_error("read"))?.is_none() {
-                stale.push(last);
-            }
-            seen += 1;
-            if seen == STALE_PER_CHECKPOINT {
-                break;
-            }
-        }
-        for key in &stale {
-            self.filter.remove(key).map_err(redb_error("remove"))?;
-        }
-        Ok((seen == STALE_PER_CHECKPOINT).then_some(last))
     }
 }
