@@ -1,6 +1,6 @@
 //! Replaces a small text file atomically and durably.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -18,17 +18,43 @@ const MODE: u32 = 0o600;
 /// # Errors
 /// If the file is longer than `bytes_max`, is no text, or cannot be written. It is then unchanged.
 pub fn edit(path: &Path, bytes_max: u64, change: impl FnOnce(&str) -> String) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let folder = File::open(folder)?;
+    let _until_replaced = lock_folder(path)?;
+    replace(path, &change(&read(path, bytes_max)?), |_| Ok(()))
+}
+
+/// Locks the folder of `path` until the result is dropped, so that concurrent edits do not undo each other. The
+/// file itself cannot carry the lock, because it is replaced.
+///
+/// # Errors
+/// If the folder cannot be opened.
+pub fn lock_folder(path: &Path) -> io::Result<File> {
+    let folder = File::open(folder_of(path))?;
     flock(&folder, FlockOperation::LockExclusive)?;
-    let text = change(&read(path, bytes_max)?);
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let fresh = path.with_file_name(format!(".{name}.{}", std::process::id()));
-    let written = write(&fresh, &text).and_then(|()| fs::rename(&fresh, path));
-    if written.is_err() {
-        let _nothing_to_lose = fs::remove_file(&fresh);
-    }
-    written.and_then(|()| folder.sync_all())
+    Ok(folder)
+}
+
+/// Writes `text` as the file at `path`, which after a power cut has either its old or its new content.
+/// `set_access` may change the owner and mode of the new file, before that has any content.
+///
+/// # Errors
+/// Those of the system and of `set_access`. No other file is left behind.
+pub fn replace(path: &Path, text: &str, set_access: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    let folder = File::open(folder_of(path))?;
+    let create = |path: &Path| OpenOptions::new().write(true).create_new(true).mode(MODE).open(path);
+    let fresh = tempfile::Builder::new().prefix(".new-").make_in(folder_of(path), create)?;
+
+    let mut file = fresh.as_file();
+    set_access(file)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+
+    fresh.persist(path)?;
+    folder.sync_all()
+}
+
+/// The folder that has the file at `path`.
+pub fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// The decoded text of a file; empty if the file is missing.
@@ -44,14 +70,9 @@ pub fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
     }
 }
 
-fn write(fresh: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(MODE).open(fresh)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
@@ -65,6 +86,16 @@ mod tests {
             assert_eq!(read(&path, 10).unwrap(), expected);
         }
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, MODE);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_replacement_that_fails_leaves_only_the_old_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("passwords");
+        fs::write(&path, "old").unwrap();
+        assert!(replace(&path, "new", |_| Err(io::ErrorKind::PermissionDenied.into())).is_err());
+        assert_eq!(read(&path, 10).unwrap(), "old");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
