@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use data_encoding::HEXUPPER;
 use tidegate_model::refusals::text::plain;
 use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
@@ -92,10 +93,7 @@ fn encoding(attribute: &AttributeTypeAndValue<'_>) -> String {
         }
     }
     bytes.extend(value.data);
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _never_fails = write!(text, "{byte:02X}");
-        text
-    })
+    HEXUPPER.encode(&bytes)
 }
 
 /// OpenSSL's short names of X.500 attributes.

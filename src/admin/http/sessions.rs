@@ -4,9 +4,9 @@
 //! with the most loses its oldest. Times are milliseconds of a monotonic clock.
 
 use std::cmp::Reverse;
-use std::fmt::Write;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use subtle::ConstantTimeEq;
 use tidegate_access::password::Stored;
 use tidegate_access::roles::Role;
@@ -97,24 +97,12 @@ fn find(entries: &[Entry], secret: &Secret, now: u64) -> Option<usize> {
 
 /// A secret in hexadecimal digits.
 pub fn secret_to_hex(secret: &Secret) -> String {
-    secret.iter().fold(String::with_capacity(64), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    HEXLOWER_PERMISSIVE.encode(secret)
 }
 
 /// Parses a secret from 64 hexadecimal digits.
 pub fn parse_secret(text: &str) -> Option<Secret> {
-    let bytes = text.as_bytes();
-    if bytes.len() != 64 {
-        return None;
-    }
-    let mut secret = [0; 32];
-    for (byte, pair) in secret.iter_mut().zip(bytes.chunks(2)) {
-        let digit = |at: usize| char::from(pair[at]).to_digit(16);
-        *byte = u8::try_from(digit(0)? * 16 + digit(1)?).ok()?;
-    }
-    Some(secret)
+    HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

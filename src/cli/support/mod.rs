@@ -4,9 +4,7 @@
 //! |---|---|
 //! | `gather` | collects the parts from the gateway and the machine |
 //! | `censor` | finds secrets and removes them |
-//! | `archive` | writes the `.tar.gz` |
 
-mod archive;
 pub(crate) mod censor;
 mod gather;
 
@@ -21,11 +19,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use clap::Args;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use tidegate_admin::report::table::bytes;
 use tidegate_model::text::instant;
 
 use crate::{SettingsArgs, say, text};
-use archive::Archive;
 use censor::Censor;
 use gather::Part;
 
@@ -78,7 +77,7 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let file = args.file.clone().unwrap_or_else(|| name(now));
-    let mut archive = Archive::new(now);
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     let mut told = String::new();
     for Part { name, about, text } in gather::all(&settings) {
         let (clean, most) = match name {
@@ -87,10 +86,14 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
             _ => (censor.clean(&text), PART_BYTES_MAX),
         };
         let shown = end_of(&clean, most);
-        archive.add(&format!("tidegate-support/{name}"), shown.as_bytes())?;
+        archive.append_data(
+            &mut header(shown.len(), now),
+            format!("tidegate-support/{name}"),
+            shown.as_bytes(),
+        )?;
         let _ = writeln!(told, "  {name:<14} {:>10}  {about}", bytes(shown.len() as u64));
     }
-    let packed = archive.finish()?;
+    let packed = archive.into_inner()?.finish()?;
     if file.as_os_str() == OUTPUT {
         std::io::stdout().lock().write_all(&packed).context("the standard output cannot be written")?;
         return Ok(ExitCode::SUCCESS);
@@ -103,6 +106,17 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
         text::wrapped("It contains client IDs, topics and addresses, but no payloads, passwords or keys.", 0)
     ))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The tar header of a file of `bytes` that only its owner may read, written `at` seconds since 1970.
+fn header(bytes: usize, at: u64) -> tar::Header {
+    let mut header = tar::Header::new_ustar();
+    header.set_size(bytes as u64);
+    header.set_mode(0o600);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(at);
+    header
 }
 
 /// A censor for the secrets in the configuration files, the environment and the `--set` flags.
@@ -159,33 +173,7 @@ fn write(file: &Path, content: &[u8]) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
-
     use super::*;
-
-    #[test]
-    fn the_archive_is_one_that_tar_reads() {
-        let mut archive = Archive::new(1_798_104_902);
-        archive.add("a/one.txt", b"first\n").unwrap();
-        archive.add("two", &[b'x'; 1024]).unwrap();
-        assert!(archive.add(&"n".repeat(101), b"").is_err());
-        let packed = archive.finish().unwrap();
-        let mut plain = Vec::new();
-        flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut plain).unwrap();
-        assert_eq!(plain.len(), 512 * (1 + 1 + 1 + 2 + 2));
-        let mut tar = std::process::Command::new("tar")
-            .arg("-tzv")
-            .stdin(std::process::Stdio::piped())
-            .stdout(std::process::Stdio::piped())
-            .spawn()
-            .unwrap();
-        tar.stdin.take().unwrap().write_all(&packed).unwrap();
-        let listed = String::from_utf8(tar.wait_with_output().unwrap().stdout).unwrap();
-        assert!(
-            listed.contains("a/one.txt") && listed.contains(" 1024 ") && listed.lines().count() == 2,
-            "{listed}"
-        );
-    }
 
     #[test]
     fn of_a_long_text_the_end_is_kept_from_a_whole_line_on() {

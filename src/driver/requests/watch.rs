@@ -1,9 +1,9 @@
 //! Requests about messages: live traffic, topic rates and retained messages.
 
-use std::fmt::Write as _;
 use std::rc::Rc;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use tidegate_admin::request::RequestError;
 use tidegate_admin::request::messages::{
     MessageRequest, RetainedMessage, RetainedPage, RetainedQuery, Topic, WatchQuery, WatchUpdate,
@@ -118,12 +118,7 @@ async fn show(reactor: Rc<Reactor>, watcher: u64, updates: mpsc::Sender<WatchUpd
 /// else its hexadecimal digits.
 fn shown(start: &[u8], bytes: usize) -> (Option<String>, Option<String>) {
     let text = text(start, start.len() < bytes);
-    let hex = text.is_none().then(|| {
-        start.iter().fold(String::new(), |mut hex, byte| {
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        })
-    });
+    let hex = text.is_none().then(|| HEXLOWER.encode(start));
     (text, hex)
 }
 

@@ -1,7 +1,7 @@
 //! The addresses under which other machines reach this one, as the kernel lists them.
 
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use tidegate_model::SharedSort;
 
@@ -10,12 +10,11 @@ const ADDRESSES_MAX: usize = 2;
 
 /// This machine's addresses in the local network. If the interface of the default route has any, only those.
 pub fn addresses() -> Vec<Ipv4Addr> {
-    let read = |file: &str| fs::read_to_string(file).unwrap_or_default();
-    found(&read("/proc/net/fib_trie"), &read("/proc/net/route"))
+    found(own(), &fs::read_to_string("/proc/net/route").unwrap_or_default())
 }
 
-fn found(trie: &str, routes: &str) -> Vec<Ipv4Addr> {
-    let mut own = own(trie);
+fn found(mut own: Vec<Ipv4Addr>, routes: &str) -> Vec<Ipv4Addr> {
+    own.retain(|address| !address.is_link_local());
     let routes: Vec<Route> = routes.lines().skip(1).filter_map(route).collect();
     let way_out = routes.iter().find(|route| route.mask == 0).map(|route| route.device);
     let is_beside = |address: &Ipv4Addr| {
@@ -30,17 +29,13 @@ fn found(trie: &str, routes: &str) -> Vec<Ipv4Addr> {
     own
 }
 
-/// This machine's addresses in the text of /proc/net/fib_trie, except loopback and link-local ones.
-fn own(trie: &str) -> Vec<Ipv4Addr> {
-    let mut own = Vec::new();
-    let mut last = None;
-    for line in trie.lines().map(str::trim) {
-        if let Some(address) = line.strip_prefix("|-- ") {
-            last = address.parse::<Ipv4Addr>().ok();
-        } else if line.starts_with("/32 host LOCAL") {
-            own.extend(last.filter(|address| !address.is_loopback() && !address.is_link_local()));
-        }
-    }
+/// This machine's IPv4 addresses, except loopback ones.
+pub fn own() -> Vec<Ipv4Addr> {
+    let ipv4 = |interface: if_addrs::Interface| match interface.ip() {
+        IpAddr::V4(address) if !address.is_loopback() => Some(address),
+        _ => None,
+    };
+    let mut own: Vec<Ipv4Addr> = if_addrs::get_if_addrs().into_iter().flatten().filter_map(ipv4).collect();
     own.shared_sort();
     own.dedup();
     own
@@ -67,23 +62,8 @@ fn route(line: &str) -> Option<Route<'_>> {
 mod tests {
     use super::*;
 
-    const TRIE: &str = "\
-Main:
-  +-- 0.0.0.0/0 3 0 5
-     |-- 127.0.0.1
-        /32 host LOCAL
-     |-- 172.17.0.1
-        /32 host LOCAL
-     |-- 192.168.1.0
-        /24 link UNICAST
-     |-- 192.168.1.20
-        /32 host LOCAL
-Local:
-     |-- 192.168.1.20
-        /32 host LOCAL
-     |-- 169.254.3.4
-        /32 host LOCAL
-";
+    const OWN: [Ipv4Addr; 3] =
+        [Ipv4Addr::new(169, 254, 3, 4), Ipv4Addr::new(172, 17, 0, 1), Ipv4Addr::new(192, 168, 1, 20)];
 
     /// As the kernel of this machine writes it.
     fn routes(lines: &[(&str, [u8; 4], [u8; 4])]) -> String {
@@ -101,12 +81,14 @@ Local:
             ("docker0", [172, 17, 0, 0], [255, 255, 0, 0]),
             ("eth0", [192, 168, 1, 0], [255, 255, 255, 0]),
         ]);
-        assert_eq!(found(TRIE, &routes), [Ipv4Addr::new(192, 168, 1, 20)]);
+        assert_eq!(found(OWN.into(), &routes), [Ipv4Addr::new(192, 168, 1, 20)]);
     }
 
     #[test]
-    fn without_a_way_out_all_are_named_and_nonsense_names_none() {
-        assert_eq!(found(TRIE, ""), [Ipv4Addr::new(172, 17, 0, 1), Ipv4Addr::new(192, 168, 1, 20)]);
-        assert!(found("/32 host LOCAL\n|-- x\n/32 host LOCAL", "a\nb c d").is_empty());
+    fn without_a_way_out_all_but_link_local_addresses_are_named() {
+        assert_eq!(
+            found(OWN.into(), "a\nb c d"),
+            [Ipv4Addr::new(172, 17, 0, 1), Ipv4Addr::new(192, 168, 1, 20)]
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! `tidegate open`: prints a one-time login link for the web UI.
 
 mod container;
-mod lan;
+pub(crate) mod lan;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;

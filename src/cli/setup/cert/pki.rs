@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use data_encoding::HEXLOWER;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType, date_time_ymd,
@@ -16,12 +17,12 @@ use rcgen::{
 use tidegate_bridge::io::diagnose::Certificate;
 use tidegate_files::certificates::{certificates, pem_text};
 use tidegate_files::system_clock::date;
-use tidegate_model::SharedSort;
 use tidegate_model::time::DATE_MIN;
 use tidegate_settings::Environment;
 use x509_parser::extensions::GeneralName;
 
 use crate::import::OutFile;
+use crate::remote::open::lan;
 use crate::setup::passwd::random;
 
 /// The file name of the CA certificate that devices trust.
@@ -167,8 +168,7 @@ pub(crate) fn with_local_names(names: &[String]) -> Vec<String> {
 pub(crate) fn own_names() -> Vec<String> {
     let host = Environment::of_this_process().host_name.filter(|host| check_name(host).is_ok());
     let host = host.unwrap_or_else(|| LOCAL_NAMES[0].to_owned());
-    let routes = fs::read_to_string("/proc/net/fib_trie").unwrap_or_default();
-    let addresses = local_addresses(&routes).into_iter().map(|address| address.to_string());
+    let addresses = lan::own().into_iter().map(|address| address.to_string());
     with_mdns_name(&host).into_iter().chain(addresses).collect()
 }
 
@@ -199,7 +199,7 @@ fn subject(ca_key: &KeyPair) -> String {
 /// key.
 fn ca_name(key: &KeyPair) -> String {
     let id = CertificateParams::default().key_identifier(key);
-    format!("tidegate CA {}", id.iter().take(6).map(|byte| format!("{byte:02x}")).collect::<String>())
+    format!("tidegate CA {}", HEXLOWER.encode(&id[..6]))
 }
 
 fn ca_params(key: &KeyPair) -> CertificateParams {
@@ -214,14 +214,4 @@ fn dated(mut params: CertificateParams, common_name: &str) -> CertificateParams 
     params.not_before = date_time_ymd(1970, 1, 1);
     params.not_after = params.not_before + Duration::from_secs(date().max(DATE_MIN).0 / 1000) + LIFETIME;
     params
-}
-
-/// In the kernel's routing trie an address of this machine is followed by the line `/32 host LOCAL`.
-fn local_addresses(trie: &str) -> Vec<Ipv4Addr> {
-    let pairs = trie.lines().zip(trie.lines().skip(1)).filter(|(_, next)| next.trim() == "/32 host LOCAL");
-    let addresses = pairs.filter_map(|(line, _)| line.split_whitespace().last()?.parse::<Ipv4Addr>().ok());
-    let mut addresses: Vec<_> = addresses.filter(|address| !address.is_loopback()).collect();
-    addresses.shared_sort();
-    addresses.dedup();
-    addresses
 }
