@@ -1,12 +1,16 @@
-//! Detects disks that are in `/etc/fstab` but not mounted, such as a USB disk that comes late.
+//! The mounts of this machine: where an overlay keeps its changes, and which disks are in `/etc/fstab` but not
+//! mounted, such as a USB disk that comes late.
 //!
-//! A store created below the mount point would be hidden by the disk later, with all that it has
+//! A store created below the mount point of such a disk would be hidden by it later, with all that it has
 //! acknowledged.
 
 use std::ffi::OsString;
 use std::fs;
+use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+
+const MOUNTINFO: &str = "/proc/self/mountinfo";
 
 /// A disk that is listed in `/etc/fstab` but not mounted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,9 +28,24 @@ impl MissingDisk {
         let there = folder.ancestors().find(|part| part.exists())?;
         let folder = there.canonicalize().ok()?.join(folder.strip_prefix(there).ok()?);
         let wanted = fs::read_to_string("/etc/fstab").ok()?;
-        let point = missing_in(&wanted, &fs::read_to_string("/proc/self/mountinfo").ok()?, &folder)?;
+        let point = missing_in(&wanted, &fs::read_to_string(MOUNTINFO).ok()?, &folder)?;
         Some(Self { is_used: is_used(&point, &folder), point })
     }
+}
+
+/// Where the overlay that holds the real path `path` keeps its changes. `None`: no overlay holds it.
+///
+/// # Errors
+/// If the list of mounts cannot be read.
+pub fn upper_folder(path: &Path) -> io::Result<Option<PathBuf>> {
+    Ok(upper_folder_in(&fs::read_to_string(MOUNTINFO)?, path))
+}
+
+fn upper_folder_in(mounted: &str, path: &Path) -> Option<PathBuf> {
+    let holding = mounted.lines().filter_map(Mount::read).filter(|mount| path.starts_with(&mount.point));
+    // Of two mounts on the same point, the later one is on top.
+    let innermost = holding.max_by_key(|mount| mount.point.as_os_str().len())?;
+    innermost.options.split(',').find_map(|option| option.strip_prefix("upperdir=")).map(unescaped)
 }
 
 /// Whether the mount point holds more than the path to the folder.
@@ -65,6 +84,8 @@ struct Mount<'a> {
     /// The mounted folder of the device.
     root: PathBuf,
     point: PathBuf,
+    /// The options of the file system, with commas between them.
+    options: &'a str,
 }
 
 impl<'a> Mount<'a> {
@@ -73,7 +94,9 @@ impl<'a> Mount<'a> {
         let id = words.next()?;
         let parent = words.next()?;
         let device = words.next()?;
-        Some(Self { id, parent, device, root: unescaped(words.next()?), point: unescaped(words.next()?) })
+        let root = unescaped(words.next()?);
+        let point = unescaped(words.next()?);
+        Some(Self { id, parent, device, root, point, options: words.next_back()? })
     }
 
     /// Whether this is a bind mount of a folder on itself, as systemd makes for a service.
@@ -148,6 +171,17 @@ mod tests {
         // With the disk, that is what is mounted on itself.
         let disk = "30 22 8:17 / /var/lib/tidegate rw - ext4 /dev/sdb1 rw\n";
         assert_eq!(missing(&format!("{ROOT}{disk}{}", itself(30, "8:17", "/"))), None);
+    }
+
+    #[test]
+    fn the_folder_of_an_overlay_is_that_of_the_innermost_mount() {
+        let mounted = "22 1 0:20 / / rw - overlay overlay rw,lowerdir=/lower,upperdir=/upper/data,workdir=/upper/work\n\
+                       30 22 8:1 / /data rw - ext4 /dev/sda1 rw\n\
+                       31 22 0:9 / /my\\040lib rw - overlay o ro,lowerdir=/a,upperdir=/run/my\\040up,workdir=/run/w\n";
+        let upper = |path: &str| upper_folder_in(mounted, Path::new(path));
+        assert_eq!(upper("/home/x"), Some("/upper/data".into()));
+        assert_eq!(upper("/data/x"), None);
+        assert_eq!(upper("/my lib/tidegate"), Some("/run/my up".into()));
     }
 
     #[test]

@@ -15,31 +15,23 @@ use rustix::io::Errno;
 use rustix::process::{getegid, geteuid, getgroups};
 use tidegate_model::refusals::text::word;
 
+use crate::accounts::{self, Group};
 use crate::mounts::MissingDisk;
 use crate::sudo::{self, run_as_root};
 
 /// The group of the packaged service.
 const SERVICE_GROUP: &str = "tidegate";
 
-/// The name of a user or group in `/etc/passwd` or `/etc/group`, or its number.
-fn name_in(table: &str, id: u32) -> String {
-    let text = fs::read_to_string(table).unwrap_or_default();
-    let found = text.lines().find_map(|line| {
-        let mut parts = line.split(':');
-        let name = parts.next()?;
-        (parts.nth(1)?.parse() == Ok(id)).then(|| name.to_owned())
-    });
-    found.unwrap_or_else(|| id.to_string())
-}
-
 /// The name of a user, or the number of one without a name.
 pub fn user_name(id: u32) -> String {
-    name_in("/etc/passwd", id)
+    let found = accounts::users(Path::new("/")).into_iter().find(|user| user.uid == id);
+    found.map_or_else(|| id.to_string(), |user| user.name)
 }
 
 /// The name of a group, or the number of one without a name.
 pub(crate) fn group_name(id: u32) -> String {
-    name_in("/etc/group", id)
+    let found = accounts::groups(Path::new("/")).into_iter().find(|group| group.gid == id);
+    found.map_or_else(|| id.to_string(), |group| group.name)
 }
 
 /// What is wrong with a file that cannot be opened or read, and what to do. Follows the name of the file.
@@ -141,9 +133,8 @@ fn grant(path: &Path, found: &fs::Metadata, rights: &str) -> Vec<String> {
 fn may_change_group(found: &fs::Metadata) -> bool {
     // A folder's group may be all that protects the other files in it.
     let needs_its_group = found.is_dir() || (found.gid() != 0 && found.mode() & 0o040 != 0);
-    let table = |file| fs::read_to_string(file).unwrap_or_default();
     let user = user_name(geteuid().as_raw());
-    !needs_its_group && has_own_group(&user, getegid().as_raw(), &table("/etc/passwd"), &table("/etc/group"))
+    !needs_its_group && has_own_group(&user, getegid().as_raw(), Path::new("/"))
 }
 
 /// The commands that let this user write the file or folder `found` at `path`, and a store in that folder.
@@ -173,19 +164,12 @@ fn holds_a_store_and_no_key(folder: &Path) -> bool {
     has("db") && !has("key") && !has("pem") && !files.iter().any(|file| file.is_dir())
 }
 
-/// Whether the group `gid` has the user's name and no other member, by the texts of `/etc/passwd` and
-/// `/etc/group`. Groups such as `users` and `nogroup` are shared.
-fn has_own_group(user: &str, gid: u32, passwd: &str, groups: &str) -> bool {
-    let gid = gid.to_string();
-    let is_own = |line: &str| match line.split(':').collect::<Vec<_>>()[..] {
-        [name, _, id, members] => name == user && id == gid && (members.is_empty() || members == user),
-        _ => false,
-    };
-    let is_of_another = |line: &str| match line.split(':').collect::<Vec<_>>()[..] {
-        [name, _, _, primary, ..] => name != user && primary == gid,
-        _ => false,
-    };
-    groups.lines().any(is_own) && !passwd.lines().any(is_of_another)
+/// Whether the group `gid` has the user's name and no other member, in the system below `root`. Groups such as
+/// `users` and `nogroup` are shared.
+fn has_own_group(user: &str, gid: u32, root: &Path) -> bool {
+    let is_own = |group: &Group| group.name == user && group.members.iter().all(|member| member == user);
+    let is_of_another = accounts::users(root).iter().any(|other| other.name != user && other.gid == gid);
+    accounts::groups(root).iter().any(|group| group.gid == gid && is_own(group)) && !is_of_another
 }
 
 /// What to do about an address that cannot be bound.
@@ -308,9 +292,13 @@ mod tests {
         let passwd = "gate:x:900:900::/:/bin/false\npi:x:1000:100::/:/bin/sh\nweb:x:33:33::/:/bin/false\n\
                       db:x:34:34::/:/bin/false\nreports:x:35:34::/:/bin/false\n";
         let groups = "gate:x:900:\nusers:x:100:\nweb:x:33:pi\ndb:x:34:\n";
-        assert!(has_own_group("gate", 900, passwd, groups));
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("etc")).unwrap();
+        fs::write(root.path().join("etc/passwd"), passwd).unwrap();
+        fs::write(root.path().join("etc/group"), groups).unwrap();
+        assert!(has_own_group("gate", 900, root.path()));
         for (user, gid) in [("pi", 100), ("web", 33), ("db", 34), ("1883", 1883)] {
-            assert!(!has_own_group(user, gid, passwd, groups), "{user}");
+            assert!(!has_own_group(user, gid, root.path()), "{user}");
         }
     }
 }

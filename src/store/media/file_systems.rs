@@ -11,6 +11,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
+use tidegate_files::mounts::upper_folder;
 
 /// Numbers by which the kernel names file systems, see statfs(2).
 const MSDOS: u64 = 0x4d44;
@@ -110,9 +111,7 @@ fn kind(found: &StatFs) -> u64 {
 }
 
 fn is_overlay_in_memory(path: &Path) -> io::Result<bool> {
-    let path = path.canonicalize()?;
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
-    let upper = upper_folder(&mounts, &path);
+    let upper = upper_folder(&path.canonicalize()?)?;
     if let Some(found) = upper.and_then(|upper| statfs(upper).ok()) {
         return Ok(matches!(kind(&found), TMPFS | RAMFS));
     }
@@ -121,28 +120,9 @@ fn is_overlay_in_memory(path: &Path) -> io::Result<bool> {
     Ok(words.split_whitespace().any(|word| OVERLAY_WORDS.iter().any(|known| word.starts_with(known))))
 }
 
-/// Where the overlay that holds `path` keeps changes, by the list of mounts (proc(5), "mountinfo").
-fn upper_folder<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
-    let point = |line: &&str| line.split(' ').nth(4).filter(|point| path.starts_with(point)).map(str::len);
-    // The longest mount point that holds it; of two on the same one the later is on top.
-    let mount = mounts.lines().filter(|line| point(line).is_some()).max_by_key(point)?;
-    mount.rsplit(' ').next()?.split(',').find_map(|option| option.strip_prefix("upperdir="))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const MOUNTS: &str = "22 1 0:20 / / rw,relatime - overlay overlay rw,lowerdir=/lower,upperdir=/upper/data,workdir=/upper/work\n\
-                          30 22 8:1 / /data rw - ext4 /dev/sda1 rw\n\
-                          31 22 0:9 / /var/lib rw - overlay o ro,lowerdir=/a,upperdir=/run/up,workdir=/run/w\n";
-
-    #[test]
-    fn the_folder_of_an_overlay_is_that_of_the_innermost_mount() {
-        assert_eq!(upper_folder(MOUNTS, Path::new("/home/x")), Some("/upper/data"));
-        assert_eq!(upper_folder(MOUNTS, Path::new("/data/x")), None);
-        assert_eq!(upper_folder(MOUNTS, Path::new("/var/lib/tidegate")), Some("/run/up"));
-    }
 
     #[test]
     fn a_folder_in_memory_is_named_as_such_before_it_exists() {
