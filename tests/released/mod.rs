@@ -1,8 +1,8 @@
-//! What a release has promised to those after it: its stores open whole, and nothing that people have written
-//! against goes away.
+//! What releases have promised: the stores of each one open whole, and what people have written against in the
+//! newest one goes away only on purpose.
 //!
 //! `tests/data/<release>` holds a store that the release's own program has written before it was killed
-//! (`store.lz4`), and what people and programs see of that program (`surfaces.txt`). `README.md` says
+//! (`store.lz4`). That of the newest also has what people and programs see of it (`surfaces.txt`). `README.md` says
 //! how the next release is added.
 
 mod bridge_queues;
@@ -30,6 +30,10 @@ use surfaces::{Surface, assert_offered};
 /// All releases, the oldest first.
 fn releases() -> Vec<&'static str> {
     include_str!("releases.txt").lines().filter(|line| !line.starts_with('#')).collect()
+}
+
+fn newest_release() -> &'static str {
+    releases().pop().unwrap()
 }
 
 /// The release `first` and all later ones.
@@ -127,10 +131,7 @@ fn the_store_of_every_release_opens_with_all_that_it_held() {
 
 #[test]
 #[ignore = "slow"]
-fn nothing_that_a_release_offered_has_gone_or_means_something_else() {
-    for release in releases() {
-        let store = recorded_store(release, "store.lz4");
-        let (gateway, _upstream, _central) = open_copy(&store);
-        assert_offered(&data(release).join("surfaces.txt"), &Surface::of(&gateway));
-    }
+fn nothing_that_the_newest_release_offered_has_gone_by_accident() {
+    let (gateway, _upstream, _central) = open_copy(&recorded_store(newest_release(), "store.lz4"));
+    assert_offered("surfaces.txt", &Surface::of(&gateway));
 }

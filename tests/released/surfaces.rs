@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 
 use serde_json::Value;
 
 use crate::harness::{Gateway, Login, PATIENCE, SHORT, Version};
-use crate::released::{commands, keys};
+use crate::released::{commands, data, keys, newest_release};
 
 /// Every path with its method.
 const ROUTES: [&str; 19] = [
@@ -53,23 +52,18 @@ const DOCUMENTS: [&str; 14] = [
     "/api/v1/retained?filter=%23",
 ];
 
-/// Defaults that a later release has changed, and why nobody who relied on the old one is worse off.
-const CHANGED_DEFAULTS: &[(&str, &str)] = &[
+/// How the recorded lines begin that are gone or different on purpose, and why. What can break a script has its
+/// upgrade step in the changelog. The list is emptied when the next release is recorded.
+const INTENDED_BREAKS: &[(&str, &str)] = &[
+    ("route POST /queues/move", "/queues/matching/move does the same, with one form of response"),
+    ("route POST /queues/purge", "/queues/matching/purge does the same, with one form of response"),
+    ("field store.commits_here ", "it was always 0"),
+    ("field /store/stats:.commits_here ", "it was always 0"),
+    ("metric tidegate_store_lone_commits_total ", "it was always 0"),
+    ("flag init: --receipts", "it had no effect"),
     (
-        "bridge.window",
-        "it follows the uplink, and leaves 100 only where that wasted the uplink or delayed alarms",
-    ),
-    (
-        "bridge.backoff_max",
-        "it is longer only while a login is rejected, and a reload or a new credential file ends that pause",
-    ),
-    ("limits.handshakes_max", "it is never below 100, and grows only into free memory and descriptors"),
-    ("limits.login_timeout", "a longer time refuses nobody, and a silent connection gives way at a limit"),
-    ("access.default", "it is the same with an ACL; without one it never applied, and is no longer shown"),
-    ("access.hash_memory_max", "a larger bound refuses nobody who was let in before"),
-    (
-        "durability.hold",
-        "what is acknowledged is as safe as before, and a publisher keeps three quarters of its rate",
+        "default access.default = ",
+        "it is the same with an ACL; without one it never applied, and is no longer shown",
     ),
 ];
 
@@ -108,9 +102,11 @@ impl fmt::Display for Surface {
     }
 }
 
-/// All that a release has recorded in `file` is offered `today`.
-pub fn assert_offered(file: &Path, today: &Surface) {
-    let missing = missing(&std::fs::read_to_string(file).unwrap(), &today.to_string());
+/// All that the newest release has recorded in `file` is offered `today`, but for the intended breaks.
+pub fn assert_offered(file: &str, today: &Surface) {
+    let file = data(newest_release()).join(file);
+    let mut missing = missing(&std::fs::read_to_string(&file).unwrap(), &today.to_string());
+    missing.retain(|line| !INTENDED_BREAKS.iter().any(|(start, _)| line.starts_with(start)));
     assert!(
         missing.is_empty(),
         "{} has this, and it is gone or different:\n{}",
@@ -119,13 +115,17 @@ pub fn assert_offered(file: &Path, today: &Surface) {
     );
 }
 
-/// What was promised and is not there, but for defaults that were changed with a reason.
+#[test]
+fn each_intended_break_is_one_of_the_newest_release() {
+    let recorded = std::fs::read_to_string(data(newest_release()).join("surfaces.txt")).unwrap();
+    for (start, _) in INTENDED_BREAKS {
+        assert!(recorded.lines().any(|line| line.starts_with(start)), "remove {start:?} from the list");
+    }
+}
+
+/// What was promised and is not there.
 fn missing(promised: &str, today: &str) -> Vec<String> {
     let today: BTreeSet<&str> = today.lines().collect();
-    let is_changed = |line: &str| {
-        let key = line.strip_prefix("default ").and_then(|rest| rest.split(" = ").next());
-        CHANGED_DEFAULTS.iter().any(|(changed, _)| Some(*changed) == key)
-    };
     // What may be unknown (a time, say) may be so today. The lists of the HTTP API depend on the moment.
     let is_unknown = |line: &str| {
         let field = line.strip_prefix("field ").and_then(|rest| rest.split(' ').next());
@@ -133,9 +133,7 @@ fn missing(promised: &str, today: &str) -> Vec<String> {
         let is_in_null = |field: &str| field.match_indices(['.', '[']).any(|(at, _)| is_null(&field[..at]));
         field.is_some_and(|field| is_null(field) || (field.starts_with('/') && is_in_null(field)))
     };
-    let is_gone = |line: &&str| {
-        !today.contains(line) && !is_changed(line) && !is_unknown(line) && !line.ends_with(" null")
-    };
+    let is_gone = |line: &&str| !today.contains(line) && !is_unknown(line) && !line.ends_with(" null");
     promised.lines().filter(is_gone).map(str::to_owned).collect()
 }
 

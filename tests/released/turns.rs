@@ -1,5 +1,4 @@
-//! Two programs take turns on one store: an older one, which knows nothing of filters and leaves segments
-//! without them, and this one.
+//! The previous release and this program take turns on one store, as after an upgrade and a rollback.
 //!
 //! `TIDEGATE_OTHER_BIN` is the older program; `TIDEGATE_TURNS` is how often both come, 2 if not set.
 

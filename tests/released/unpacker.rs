@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tidegate_model::pack::checksum;
 
 use super::surfaces::{Surface, assert_offered};
-use super::{data, folder_with, image, record, recorded_store, releases_since};
+use super::{folder_with, image, newest_release, record, recorded_store, releases_since};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::stomp::client::drain;
 
@@ -117,6 +117,8 @@ fn the_unpacker_of_every_release_goes_on_dropping_repeated_packs_and_completes_i
     for release in releases_since(FIRST_RELEASE) {
         eprintln!("--- release {release}");
         let figures = check(&recorded_store(release, FILES[0]));
-        assert_offered(&data(release).join(FILES[1]), &figures);
+        if release == newest_release() {
+            assert_offered(FILES[1], &figures);
+        }
     }
 }
