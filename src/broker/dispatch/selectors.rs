@@ -3,8 +3,8 @@
 //!
 //! A selector applies until the next one, also while the client is offline. What is stored already stays, and
 //! is compared with the current selector at its delivery. That of a durable subscription is a row of
-//! [`Space::Broker`], which older programs leave alone: they store everything. Bound: selectors count as
-//! memory of subscriptions; where there is none left, everything is stored.
+//! [`Space::Broker`]. Bound: selectors count as memory of subscriptions; where there is none left, everything
+//! is stored.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ impl Dispatcher {
                 self.subscription_bytes.add(selector.as_ref().map_or(0, |selector| selector.memory()));
                 self.sessions[key].select(selector);
             }
-            // An older program has ended the session.
+            // The row has outlived its session.
             None => self.journal.delete(Space::Broker, row.into()),
         }
         Some(())

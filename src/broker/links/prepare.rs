@@ -168,7 +168,7 @@ impl Broker {
     }
 }
 
-/// Removes the expiry of a bridge's session, which earlier releases have set as for a client.
+/// Removes the expiry of a bridge's session, which a stored row may have like that of a client.
 fn never_expire(dispatcher: &mut Dispatcher, key: SessionKey, is_new: bool) {
     let session = &mut dispatcher.sessions[key];
     let had_end = session.grant_expiry(SessionExpiry::Never);

@@ -1,5 +1,5 @@
 //! How the owners of wills and prepared transactions are stored, and that a session's owner has a password:
-//! in rows of the space `Broker`, which older releases ignore.
+//! in rows of the space `Broker`.
 //!
 //! ```text
 //! by-password/ client identifier -> 1 | user name

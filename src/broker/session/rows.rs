@@ -10,7 +10,7 @@
 //! Subscription  number u32 BE | filter       -> options u8 (bits 0-1 QoS, 2 No Local, 3 retain as published, 4-5 retain handling)
 //!                                               | identifier varint (0: none)
 //! Will          client identifier            -> 1 | delay varint (s) | expiry varint (0 never, n: n - 1 seconds) | message record
-//!                                               (the record's time, which older releases ignore and write as 0, is 1 if
+//!                                               (the record's time is 0, or 1 if
 //!                                               the owner is known: see `owner_rows`)
 //! InboundQos2   number u32 BE | tag u16 BE   -> 1
 //! OutboundQos2  number u32 BE | id u16 BE    -> stage u8 (1 sent, 2 received) | place in the session's queue varint

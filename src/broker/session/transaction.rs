@@ -130,8 +130,8 @@ pub(crate) struct Spill {
     further_topics: BTreeSet<Box<str>>,
     /// The memory of `further_topics`, in bytes.
     further_bytes: u64,
-    /// Whether topics may be missing from both lists, because memory was short or an older release has
-    /// prepared the transaction.
+    /// Whether topics may be missing from both lists, because memory was short or the stored transaction
+    /// has only samples.
     pub(crate) has_unknown_topics: bool,
 }
 
@@ -190,7 +190,7 @@ impl Spill {
         self.topics.iter().map(Message::topic).chain(self.further_topics.iter().map(|topic| &**topic))
     }
 
-    /// Encodes the spill as a part of a prepared transaction. Older releases stopped at
+    /// Encodes the spill as a part of a prepared transaction. A stored list may be cut at
     /// [`PLANNED_TOPICS_MAX`] samples, so exactly that many means that there may be more topics. A complete
     /// list of that length repeats its first sample.
     pub(crate) fn row(&self) -> Box<[u8]> {

@@ -2,8 +2,8 @@
 //!
 //! A transaction belongs to the user who prepared it. Only that user decides it, or an operator through
 //! [`decide`](crate::Broker::decide). To commit, a client needs the right to publish its messages. One that
-//! an anonymous client or an older release prepared has no owner: any client that could have prepared it may
-//! decide it.
+//! an anonymous client prepared, or that is stored without an owner row, has no owner: any client that could have
+//! prepared it may decide it.
 //!
 //! Bound: [`DECISIONS_MAX`] decisions wait for the log.
 
@@ -105,7 +105,7 @@ impl Transactions {
         self.owners.users.extend(read_transaction(key, value));
     }
 
-    /// Deletes the owner rows of decided transactions, which an older release leaves behind.
+    /// Deletes the owner rows that have outlived their transactions.
     pub(crate) fn delete_leftover_owners(&mut self, dispatcher: &mut Dispatcher) {
         let open: BTreeSet<u32> = self.prepared.open.values().map(|prepared| prepared.number).collect();
         for (number, _) in self.owners.users.iter().filter(|(number, _)| !open.contains(*number)) {

@@ -9,7 +9,7 @@
 //!     -> 1 | run | number | size | CRC-32 (varints) | the gateway's queue | pack topic
 //! ```
 //!
-//! An earlier release deletes these queues, because it knows no owner for them. The gateway is then told to
+//! If such a queue is missing after a start, the gateway is told to
 //! start again, as after an expiry. Room for a whole message is reserved with its first piece, so one that
 //! has begun can end whatever others do.
 

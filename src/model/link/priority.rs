@@ -12,7 +12,7 @@ pub enum Priority {
     High,
     /// What is published while the link catches up after an outage.
     Live,
-    /// The default; its queue has the link's name, as in older releases.
+    /// The default; its queue has the link's name.
     #[default]
     Normal,
     /// Sent after all others.

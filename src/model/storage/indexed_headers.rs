@@ -1,6 +1,6 @@
 //! The headers that selectors use on a queue; checkpoints index them in segment filters.
 //!
-//! The broker writes them to a row of [`Space::Broker`], which the store reads too and older releases ignore.
+//! The broker writes them to a row of [`Space::Broker`], which the store reads too.
 //! Bound: the topic and the [`NAMES_MAX`] most recently used names for each queue.
 
 use super::{QueueId, Space};

@@ -69,8 +69,8 @@ pub struct Owner {
     pub salt: u64,
     /// The serial of the main file's checkpoint for which the backlog file was last written.
     pub serial: u64,
-    /// The serial of the backlog file's checkpoint that the main file referred to at that write. `None` if an
-    /// older release wrote the row.
+    /// The serial of the backlog file's checkpoint that the main file referred to at that write. `None` if the
+    /// row lacks it.
     pub referred: Option<u64>,
 }
 

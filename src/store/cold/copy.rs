@@ -69,7 +69,7 @@ pub(crate) fn copy_tables(
 fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
     copy_table!(source, target, SEGMENT);
     copy_table!(source, target, SEGMENT_INDEX);
-    // Stores of older releases have no filter table.
+    // A store may lack the filter table.
     if source.open_table(FILTER).is_ok() {
         copy_table!(source, target, FILTER);
     }

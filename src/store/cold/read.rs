@@ -152,7 +152,7 @@ struct Reading<'a> {
 
 pub(crate) struct Tables {
     pub(crate) segment: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
-    /// The filter table, which stores of older releases lack.
+    /// The filter table, which a store may lack.
     pub(crate) filter: Option<ReadOnlyTable<&'static SegmentKey, &'static [u8]>>,
     pub(crate) index: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
     body: ReadOnlyTable<&'static [u8; 16], &'static [u8]>,

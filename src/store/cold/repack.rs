@@ -6,7 +6,7 @@
 //! row.
 //!
 //! This is safe only if no WAL record settles the same message again at the next start, so such a checkpoint
-//! stands at the WAL's head. Older releases can read the result. Bounds: [`SEGMENTS_MAX`] for each
+//! stands at the WAL's head. Bounds: [`SEGMENTS_MAX`] for each
 //! checkpoint, and the messages of two segments in memory.
 
 use std::cmp::Reverse;

@@ -22,7 +22,7 @@ const PASSWORDS_KEY: &str = "passwords";
 /// The passwords of the web UI in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Passwords {
-    /// Not recorded: the backup is of an older release, or is a store.
+    /// Not recorded: the backup lacks that table, or is a store.
     #[default]
     Unknown,
     /// No passwords were set when the backup was made.

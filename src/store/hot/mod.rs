@@ -253,7 +253,7 @@ impl Hot {
         self.deleted.push(id);
     }
 
-    /// Drops the indexed headers of queues that an older release has deleted.
+    /// Drops the indexed headers that have outlived their queues.
     pub(crate) fn drop_stale_indexed_headers(&mut self) {
         let gone: Vec<QueueId> =
             self.indexed.keys().filter(|id| !self.queues.contains_key(*id)).copied().collect();

@@ -12,8 +12,8 @@ use rustix::fs::{AtFlags, StatxFlags, XattrFlags, fgetxattr, fremovexattr, fsetx
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, Superblock, le32, le64};
 
-/// The offset in a superblock's block of the file's creation time, which a checksum follows. Older releases
-/// leave zeroes there.
+/// The offset in a superblock's block of the file's creation time, which a checksum follows. Zeroes mean
+/// that the time is unknown.
 const BIRTH_AT: usize = 64;
 
 /// The extended attribute that records the epoch in which the file was closed.

@@ -19,7 +19,7 @@ pub(crate) fn create_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
 }
 
-/// Removes all permissions of other users. Older releases created their files readable by everybody.
+/// Removes all permissions of other users. An existing store may be readable by everybody.
 pub(super) fn close_to_others(file: &File) {
     if let Some(meta) = file.metadata().ok().filter(|meta| meta.mode() & OTHERS != 0) {
         let _ = file.set_permissions(Permissions::from_mode(meta.mode() & !OTHERS));

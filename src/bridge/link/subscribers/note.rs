@@ -39,7 +39,7 @@ impl SubscribersNote {
                 ["short"] => note.length = Length::Short,
                 ["deferring"] => note.defers_filters = true,
                 ["discarded", millis] => note.since_discard_millis = millis.parse().ok(),
-                // Earlier releases have stored one text for each address.
+                // A stored note may also have one text for each address.
                 [central, state @ ("subscribed" | "lost" | "waiting"), ..] => {
                     note.central = identifier(central);
                     note.unrouted_millis = Some(0);

@@ -59,8 +59,8 @@ impl RetainedSync {
 
 /// Whether the message is a retained value or deletion that came from a gateway's pack.
 ///
-/// Most of those have a [`Message::source`]. A deletion that this broker has resent, and a value that an
-/// earlier release has unpacked, have none. They are known by their topic, and the value also by
+/// Most of those have a [`Message::source`]. A deletion that this broker has resent, and a value that was
+/// unpacked and stored without it, have none. They are known by their topic, and the value also by
 /// [`VIA_PROPERTY`].
 fn is_copy(message: &Message, limits: &BrokerConfig) -> bool {
     if message.source().is_some() {

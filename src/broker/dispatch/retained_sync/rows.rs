@@ -1,5 +1,4 @@
-//! The rows of [`Space::Broker`](tidegate_model::storage::Space::Broker). Older programs leave them as they
-//! are.
+//! The rows of [`Space::Broker`](tidegate_model::storage::Space::Broker).
 //!
 //! ```text
 //! retained/b/<bridge>                            version | rules | list in force | central brokers | links |
@@ -130,7 +129,7 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
         let link = Link::new(take_text(input)?, take_target(input)?);
         Some(Link { standby: take_list(input, take_target)?.pop(), ..link })
     })?;
-    // The rows of older programs end here, or after the next part.
+    // A stored row may end here, or after the next part.
     for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {
         target.sweep_due = take_list(input, take_varint).and_then(|mut at| at.pop()).map(Wall);
     }

@@ -1,6 +1,6 @@
 //! The stored state of a sharded bridge: the list of central brokers in force, and its barriers.
 //!
-//! One row of [`Space::Broker`] for each bridge, `placement/<bridge>`. Older releases leave it as it is.
+//! One row of [`Space::Broker`] for each bridge, `placement/<bridge>`.
 
 use std::collections::BTreeMap;
 

@@ -249,7 +249,7 @@ impl Groups {
     ) {
         match queues.group_of_id(id).and_then(|key| self.table[key].named.as_mut()) {
             Some(named) => named.indexed = IndexedHeaders::decode(value),
-            // An older release has deleted the queue.
+            // The row has outlived its queue.
             None => journal.delete(Space::Broker, IndexedHeaders::key(id)),
         }
     }
