@@ -1,6 +1,6 @@
 //! NACK on a durable subscription.
 
-use crate::harness::{Gateway, GatewayOptions};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Random, Version};
 use crate::stomp::client::{Stomp, assert_has};
 use crate::stomp::stomp;
 
@@ -35,6 +35,32 @@ fn a_rejected_message_comes_again_becomes_a_dead_letter_and_returns_to_its_subsc
     publish(&gateway, "end");
     assert_eq!([other.message().text(), other.message().text()], ["fire", "end"]);
     assert_eq!(gateway.status()["traffic"]["undelivered"]["rejected"], 0);
+}
+
+#[test]
+fn a_backlog_that_is_rejected_as_a_whole_is_kept_beyond_half_of_the_disk() {
+    const MESSAGES: usize = 56;
+    let gateway = Gateway::with(&["store.disk_max=56MiB"]);
+    drop(subscriber(&gateway, "logger"));
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    let mut random = Random::for_test("pictures");
+    for _ in 0..MESSAGES {
+        assert_eq!(device.publish(&Message::new("alarms", random.bytes(200_000), 1)).unwrap(), 0);
+    }
+
+    let mut logger = subscriber(&gateway, "logger");
+    for _ in 0..MESSAGES {
+        let message = logger.message();
+        logger.answer("NACK", &message, "requeue:false\nreceipt:r\n");
+        logger.receipt("r");
+    }
+    assert_eq!(gateway.status()["traffic"]["undelivered"]["rejected"], 0);
+
+    assert!(gateway.run(&["queue", "move", "dead-letters"]).status.success());
+    for _ in 0..MESSAGES {
+        let message = logger.message();
+        logger.answer("ACK", &message, "");
+    }
 }
 
 #[test]

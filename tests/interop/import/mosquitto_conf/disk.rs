@@ -58,7 +58,7 @@ fn a_size_that_the_disk_cannot_hold_is_refused_with_its_line_unless_the_store_ex
 }
 
 #[test]
-fn what_the_central_acl_rejects_is_dropped_and_shown_once_dead_letters_take_a_tenth_of_the_disk() {
+fn what_the_central_acl_rejects_is_dropped_and_shown_once_dead_letters_take_half_of_the_disk() {
     let central = Site::new(&format!("{OPEN}acl_file acl\n"));
     central.write("acl", "topic readwrite plant/#\n");
     let _central = central.run();
@@ -66,7 +66,7 @@ fn what_the_central_acl_rejects_is_dropped_and_shown_once_dead_letters_take_a_te
 }
 
 #[test]
-fn what_exceeds_the_size_limit_of_the_central_broker_has_the_same_tenth() {
+fn what_exceeds_the_size_limit_of_the_central_broker_has_the_same_half() {
     let central = Site::new(&format!("{OPEN}message_size_limit 10000\n"));
     let _central = central.run();
     assert_dumps_are_dropped_and_readings_arrive(&central, with_mosquittos_puback(central.address));
@@ -75,7 +75,7 @@ fn what_exceeds_the_size_limit_of_the_central_broker_has_the_same_tenth() {
 /// MQTT does not say how a broker rejects a payload that fits its Maximum Packet Size.
 #[test]
 #[ignore = "peer version"]
-fn what_exceeds_the_size_limit_of_a_central_mosquitto_has_the_same_tenth_and_holds_up_no_reading() {
+fn what_exceeds_the_size_limit_of_a_central_mosquitto_has_the_same_half_and_holds_up_no_reading() {
     let Some(mosquitto) = needs::mosquitto(|| needs::program("mosquitto")) else { return };
     let central = Site::new(&format!("{OPEN}message_size_limit 10000\n"));
     let mut command = Command::new(mosquitto);
@@ -125,9 +125,9 @@ fn assert_dumps_are_dropped_and_readings_arrive(central: &Site, uplink: SocketAd
     let mut reader = central.client("reader");
     reader.subscribe("plant/#", 1).unwrap();
     let mut device = site.client("device");
-    // Dumps that compress would stay below the tenth after a checkpoint.
+    // Dumps that compress would stay below that half after a checkpoint.
     let mut random = Random::for_test("dumps");
-    for _ in 0..60 {
+    for _ in 0..300 {
         assert_eq!(device.publish(&Message::new("debug/dump", random.bytes(50_000), 1)).unwrap(), 0);
     }
     device.publish(&Message::new("plant/level", "7", 1)).unwrap();
