@@ -207,6 +207,23 @@ fn a_connected_session_gives_way_while_it_acknowledges_nothing() {
 }
 
 #[test]
+fn a_session_misses_nothing_for_half_a_minute_after_it_has_acknowledged_from_its_backlog() {
+    let mut site = Site::giving_way();
+    let conn = site.consumer("logger", "a");
+    site.publish("a", 200);
+    site.disk(None, 85);
+    let first = site.rig.deliveries(conn).remove(0);
+    site.rig.ack(conn, first.id.unwrap());
+    site.rig.lose(conn);
+
+    site.rig.advance_secs(1);
+    site.rig.advance_secs(29);
+    assert_eq!((site.publish("a", 1), site.stalled()), (1, vec![]));
+    site.rig.advance_secs(1);
+    assert_eq!((site.publish("a", 1), site.stalled()), (0, vec!["logger"]));
+}
+
+#[test]
 fn a_client_without_a_lasting_session_is_disconnected_and_named_only_if_it_takes_nothing() {
     let mut site = Site::new(BrokerConfig { queue_memory_bytes_max: 1 << 20, ..BrokerConfig::default() });
     let deaf = site.rig.transient("deaf");
