@@ -164,6 +164,40 @@ fn a_topic_with_a_control_character_is_rejected_wherever_it_enters() {
 }
 
 #[test]
+fn only_what_mqtt_3_acknowledges_on_an_invalid_topic_is_kept_as_a_dead_letter() {
+    let mut gateway =
+        GatewayOptions::new().config(&format!("{REJECTING}[access]\nacl_file = 'acl'\n")).prepare();
+    std::fs::write(gateway.folder().join("acl"), "deny all secret/#\nallow everything\n").unwrap();
+    gateway.restart();
+    let mut told = Login::fresh(Version::V5, "told").open(gateway.address()).unwrap();
+    assert_eq!(told.publish(&Message::new("hall\r", "told", 1)).unwrap(), 0x90);
+    let mut device = Login::fresh(Version::V311, "device").open(gateway.address()).unwrap();
+    let long = "x".repeat(60_000);
+    let deep = "x/".repeat(1_000);
+    for (topic, payload, qos) in [
+        ("hall\r", "unacknowledged", 0),
+        ("secret/hall\r", "denied", 1),
+        ("$SYS/hall\r", "reserved", 1),
+        ("hall\r", "line end", 1),
+        (&long, "long", 2),
+        (&deep, "deep", 1),
+    ] {
+        device.publish(&Message::new(topic, payload, qos)).unwrap();
+    }
+    assert_eq!(gateway.status()["traffic"]["dropped"]["refused_topic"], 7);
+
+    gateway.kill();
+    gateway.restart();
+    let mut reader = Login::fresh(Version::V5, "reader").open(gateway.address()).unwrap();
+    reader.subscribe("$queue/dead-letters", 1).unwrap();
+    for (topic, payload) in [(r"hall\r", "line end"), (&long, "long"), (&deep, "deep")] {
+        let letter = reader.message().unwrap();
+        assert_eq!((&*letter.topic, &*letter.text()), (topic, payload));
+        assert!(letter.user.contains(&("dead-letter-reason".into(), "topic".into())), "{:?}", letter.user);
+    }
+}
+
+#[test]
 fn a_retained_value_from_before_control_characters_were_rejected_is_withheld_and_can_be_deleted() {
     let mut gateway = GatewayOptions::new().config("[mqtt]\n").start();
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();

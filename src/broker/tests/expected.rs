@@ -117,6 +117,7 @@ fn a_message_counts_for_its_user_and_its_client_but_for_no_namesake() {
             receive_max: 1,
             will: None,
             kind: SessionKind::Client,
+            lacks_reason_codes: false,
         };
         let identity = Identity { user: Some(user.into()), method: Method::Password, ..Identity::default() };
         rig.broker.connect_as(ConnId(number), request, identity, rig.now());
