@@ -5,6 +5,7 @@ mod bridge_options;
 mod dead_letters;
 mod groups;
 mod samples;
+mod topic_lines;
 
 use std::collections::BTreeMap;
 use std::io::Write;
