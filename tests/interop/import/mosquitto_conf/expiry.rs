@@ -25,11 +25,12 @@ fn queued_and_retained(address: SocketAddr, expiry: u32) -> [Vec<Message>; 2] {
 }
 
 #[test]
-fn on_a_mosquitto_conf_an_expiry_interval_of_0_is_none() {
+fn an_expiry_interval_of_0_is_none_on_every_file() {
     let site = Site::new(OPEN);
-    let _gateway = site.run();
+    let _on_mosquitto_conf = site.run();
+    let on_toml = Gateway::start();
 
-    for messages in queued_and_retained(site.address, 0) {
+    for messages in [site.address, on_toml.address()].into_iter().flat_map(|at| queued_and_retained(at, 0)) {
         let mut found: Vec<_> = messages.iter().map(|message| (message.text(), message.expiry)).collect();
         found.sort();
         assert_eq!(found, [("gone".to_owned(), None), ("on".to_owned(), None)]);
@@ -37,14 +38,8 @@ fn on_a_mosquitto_conf_an_expiry_interval_of_0_is_none() {
 }
 
 #[test]
-fn on_a_mosquitto_conf_any_other_expiry_interval_applies() {
+fn any_other_expiry_interval_applies() {
     let site = Site::new(OPEN);
     let _gateway = site.run();
     assert_eq!(queued_and_retained(site.address, 1), [[], []]);
-}
-
-#[test]
-fn elsewhere_an_expiry_interval_of_0_expires_at_once() {
-    let gateway = Gateway::start();
-    assert_eq!(queued_and_retained(gateway.address(), 0), [[], []]);
 }
