@@ -145,6 +145,24 @@ fn rules_that_drop_or_reorder_sparkplug_messages_are_warned_of() {
 }
 
 #[test]
+fn a_rule_that_omits_keep_qos0_takes_it_from_the_next_rule_that_covers_it() {
+    for (above, expected) in [
+        ("{ filter = '+/alarms/#', priority = 'high' }", &[true][..]),
+        ("{ filter = 'b', local_prefix = 'a/' }, { filter = 'a/#', time_property = 't' }", &[true, true]),
+        ("{ filter = 'a/b' }, { filter = 'a/#', keep_qos0 = false }", &[false, false]),
+        ("{ filter = 'a/#', keep_qos0 = false }, { filter = 'a/b' }", &[false, true]),
+        ("{ filter = 'a/b' }, { filter = 'a/#', qos = 0 }", &[false, false]),
+        ("{ filter = '$SYS/#' }", &[false]),
+        ("{ filter = 'jobs', local_prefix = '$queue/' }", &[false]),
+    ] {
+        let rules = format!("url = 'mqtt://h'\nout = [{above}, {{ filter = '#', keep_qos0 = true }}]");
+        let settings = Case::new(&format!("{BRIDGE}{rules}")).settings();
+        let keeps: Vec<bool> = settings.bridges[0].out.iter().map(|rule| rule.keep_qos0).collect();
+        assert_eq!(&keeps[..expected.len()], expected, "{above}");
+    }
+}
+
+#[test]
 fn keep_qos0_is_refused_beside_qos_0() {
     let rule = "url = 'mqtt://h'\n[[bridge.out]]\nfilter = '#'\nqos = 0\nkeep_qos0 = true";
     let said = Case::new(&format!("{BRIDGE}{rule}")).complaint();
