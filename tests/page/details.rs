@@ -26,7 +26,7 @@ fn an_unpacker_counts_sites_and_packs() {
     let mut reader = Login::fresh(Version::V5, "reader").keep_alive(0).open(unpacker.address()).unwrap();
     reader.subscribe("site/level", 1).unwrap();
     let config = format!(
-        "[[bridge]]\nname = 'dc'\nurl = 'mqtt://{}'\nclient_id = 'site'\npack = {{ topic = 'site/pack' }}\n\
+        "[[bridge]]\nname = 'dc'\nurl = 'mqtt://{}'\nclient_id = 'site'\npack = {{ topic = 'site/pack', receipts = false }}\n\
          out = [{{ filter = '#', remote_prefix = 'site/' }}]\n",
         unpacker.address()
     );

@@ -29,7 +29,7 @@ fn options(central: u16) -> GatewayOptions {
     GatewayOptions::new().standby().config(&format!(
         "[store]\nring = '1MiB'\n[limits]\npacket_max = '8KiB'\nstore_queue_max = '64KiB'\n{}{}",
         bridge("plain", ""),
-        bridge("packed", "pack = { topic = 'packed/pack' }")
+        bridge("packed", "pack = { topic = 'packed/pack', receipts = false }")
     ))
 }
 

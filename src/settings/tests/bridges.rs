@@ -271,7 +271,7 @@ fn packing(url: &str, keys: &str) -> String {
 fn a_pack_has_its_defaults_placeholders_and_flags_and_is_printed_as_it_loads() {
     let case = Case::new(&packing("mqtt://h", "gateway_id = '17'\npack = { topic = 'sites/%g/pack' }"));
     let expected =
-        PackConfig { topic: "sites/17/pack".into(), within_millis: 0, bytes_max: 32 << 10, receipts: false };
+        PackConfig { topic: "sites/17/pack".into(), within_millis: 0, bytes_max: 32 << 10, receipts: true };
     assert_eq!(case.settings().bridges[0].pack.as_ref(), Some(&expected));
     let loaded = case.set("bridge.up.pack.within=10s").set("bridge[0].pack.bytes_max=5000").load().unwrap();
     let expected = PackConfig { within_millis: 10_000, bytes_max: 5_000, ..expected };

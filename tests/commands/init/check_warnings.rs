@@ -88,7 +88,7 @@ fn check_warns_of_an_unpack_that_no_out_rule_covers() {
 #[test]
 fn check_says_what_packs_without_receipts_risk() {
     let config = written("--name site --listen mqtt://127.0.0.1:1 --upstream mqtt://127.0.0.1:2 --metered");
-    let warnings = warnings(&config.replace(", receipts = true", ""));
+    let warnings = warnings(&config.replace("receipts = true", "receipts = false"));
     assert!(warnings.contains("any subscriber at the central broker looks like an unpacker"), "{warnings}");
 }
 

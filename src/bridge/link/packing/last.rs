@@ -26,7 +26,7 @@ impl Packer {
     /// A packer that only sends one empty pack, which tells the unpacker that packing was turned off. `None`:
     /// the link owes no such pack.
     pub(super) fn for_last_pack(link: &LinkConfig, seed: u64) -> Option<Box<Self>> {
-        let config = PackConfig { topic: link.ended_pack.clone()?, receipts: true, ..PackConfig::default() };
+        let config = PackConfig { topic: link.ended_pack.clone()?, ..PackConfig::default() };
         let mut packer = Self::with_config(link, config, seed);
         packer.last = Some(LastPack::Due);
         // The pack topic may be forbidden by now, and each try may cost the connection.

@@ -28,7 +28,7 @@ impl Site {
         let (timeline, calendar) = calendar.resume(timeline.at(Mono(SECOND)).wall, start(2, state));
         let now = timeline.at(Mono(0));
 
-        let pack = PackConfig { topic: "s/pack".into(), ..PackConfig::default() };
+        let pack = PackConfig { topic: "s/pack".into(), receipts: false, ..PackConfig::default() };
         let mut link = Link::new(LinkConfig { pack: Some(pack), ..config(1, false) }, 3);
         link.set_calendar(Arc::new(calendar), now);
         link.handle_attached();

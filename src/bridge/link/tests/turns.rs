@@ -138,7 +138,7 @@ fn resends_keep_their_share_on_a_new_connection() {
 
 #[test]
 fn a_pack_leaves_beside_qos_0_that_travels_singly() {
-    let pack = PackConfig { topic: "site/pack".into(), ..PackConfig::default() };
+    let pack = PackConfig { topic: "site/pack".into(), receipts: false, ..PackConfig::default() };
     let mut site = Site::with(LinkConfig { pack: Some(pack), ..config(1, false) });
     site.publish(QOS0, Normal, 100, 100);
     site.publish("site/alarm", High, 1, 100);

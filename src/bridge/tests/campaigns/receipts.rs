@@ -42,7 +42,7 @@ struct Fleet {
 
 impl Fleet {
     fn new(sites: usize, count: u32, shape: Shape) -> Self {
-        let pack = PackConfig { topic: PACK_TOPIC.into(), receipts: true, ..PackConfig::default() };
+        let pack = PackConfig { topic: PACK_TOPIC.into(), ..PackConfig::default() };
         let config = LinkConfig { pack: Some(pack), ..with_urgent(adaptive()) };
         let site = |_| {
             let mut world = World::new(config.clone(), Habits::default(), count, &[]);

@@ -15,7 +15,8 @@ const SPAN: usize = 3;
 
 /// A backlog of `count` messages, and how much of it leaves in [`SPAN`] at full speed.
 fn backlog(count: u32, habits: Habits, has_packs: bool, bad: &[u32]) -> (World, usize) {
-    let pack = has_packs.then(|| PackConfig { topic: PACK_TOPIC.into(), ..PackConfig::default() });
+    let pack =
+        has_packs.then(|| PackConfig { topic: PACK_TOPIC.into(), receipts: false, ..PackConfig::default() });
     let mut world = World::new(LinkConfig { pack, ..adaptive() }, habits, count, bad);
     world.latency = 25_000;
     world.bandwidth = BANDWIDTH;

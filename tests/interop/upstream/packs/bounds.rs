@@ -93,7 +93,7 @@ fn a_gateway_that_packs_a_backlog_needs_bounded_memory_for_ids_and_for_packs() {
     let backlog = large.unwrap_or(10_000);
     let ids = "[[bridge.out]]\nfilter = 'sensors/#'\nremote_prefix = 'sites/17/'\nid_property = 'id'";
     // Nobody subscribes.
-    let pack = "pack = { topic = 'sites/17/pack' }\nsubscriber_wait = '0s'";
+    let pack = "pack = { topic = 'sites/17/pack', receipts = false }\nsubscriber_wait = '0s'";
     let [plain, with_ids, packing] = ["", ids, pack].map(|more| {
         let uplink = Proxy::to(mosquitto.address()).unwrap();
         let mut random = Random::for_test("a packed backlog");

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use super::*;
 use crate::harness::Proxy;
 
-const PACK: &str = "pack = { topic = 'sites/17/pack', within = '20ms', bytes_max = '8KiB' }";
+const PACK: &str =
+    "pack = { topic = 'sites/17/pack', within = '20ms', bytes_max = '8KiB', receipts = false }";
 const PUBACK_BYTES: usize = 4;
 
 /// A proxy that can stall either direction until the next cut.

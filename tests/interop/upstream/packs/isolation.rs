@@ -122,7 +122,8 @@ fn queue_move_brings_a_message_that_was_too_large_for_the_unpacker() {
     let mosquitto = Upstream::start(&tools);
     let (mut unpacker, _) = beside(&mosquitto, "[limits]\npacket_max = '64KiB'\n");
     reader_of(unpacker.address(), "next", "sites/17/sensors/next").disconnect().unwrap();
-    let gateway = site(mosquitto.address(), &format!("pack = {{ topic = '{PACK_TOPIC}' }}"));
+    let gateway =
+        site(mosquitto.address(), &format!("pack = {{ topic = '{PACK_TOPIC}', receipts = false }}"));
     let large = Message::new("sensors/large", Random::for_test("dead pieces").bytes(100_000), 1);
     publish(&gateway, [large.clone(), Message::new("sensors/next", "x", 1)]);
     unpacker.await_status("the next one", |status| (status["unpack"]["messages"] == 1).then_some(()));
@@ -146,8 +147,10 @@ fn a_connected_gateway_keeps_its_messages_when_none_of_a_pack_may_come_out() {
         let config = format!("{UNPACK}[access]\nacl_file = '{}'\n", acl.display());
         let unpacker = GatewayOptions::new().config(&config).start();
         let mut reader = reader(unpacker.address());
-        let gateway =
-            site(unpacker.address(), &format!("protocol = {protocol}\npack = {{ topic = '{PACK_TOPIC}' }}"));
+        let gateway = site(
+            unpacker.address(),
+            &format!("protocol = {protocol}\npack = {{ topic = '{PACK_TOPIC}', receipts = false }}"),
+        );
         publish(&gateway, [Message::new("sensors/a", "kept", 1)]);
         await_problem(&gateway, "datacenter");
         await_problem(&unpacker, "ACL");

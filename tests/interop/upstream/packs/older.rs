@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::*;
 use crate::harness::{Proxy, needs};
 
-const PACK: &str = "pack = { topic = 'sites/17/pack', within = '20ms' }";
+const PACK: &str = "pack = { topic = 'sites/17/pack', within = '20ms', receipts = false }";
 const OUT: &str = "[[bridge.out]]\nfilter = 'sites/#'\nkeep_qos0 = true\n";
 
 /// The older program first, then this one first. Empty without an older program.

@@ -58,7 +58,7 @@ fn the_time_and_the_id_that_leave_the_unpacker_are_the_gateways_and_no_other_sit
     );
     let gateway = site(
         datacenter.unpacker.address(),
-        "pack = { topic = 'sites/17/pack', within = '200ms' }\n[[bridge.out]]\nfilter = 'stamped'\n\
+        "pack = { topic = 'sites/17/pack', within = '200ms', receipts = false }\n[[bridge.out]]\nfilter = 'stamped'\n\
          remote_prefix = 'sites/17/'\ntime_property = 'own-time'\nid_property = 'own-id'\n",
     );
     let mut local = reader(datacenter.unpacker.address());

@@ -27,7 +27,7 @@ const DAY: u64 = 24 * HOUR;
 /// A run begins on 5 February.
 const PERIOD_DAYS: [u64; 6] = [28, 31, 30, 31, 30, 31];
 const READING_BYTES: u64 = 1_000;
-const PACKS: &str = "pack = { topic = \"sites/0/pack\", within = \"10s\" }";
+const PACKS: &str = "pack = { topic = \"sites/0/pack\", within = \"10s\", receipts = false }";
 const RECEIPTS: &str = "pack = { topic = \"sites/0/pack\", within = \"10s\", receipts = true }";
 
 const LOW_PRIORITY: &str =
