@@ -41,7 +41,7 @@ fn each_section_that_waits_for_a_start_is_called_by_its_own_name() {
         ("[[queue_def]]\nname = 'jobs'\nbind = ['jobs']", "queue_def"),
         ("[[topic_rule]]\nfilter = 'telemetry/#'\ndurability = 'relaxed'\nwithin = '1s'", "topic_rule"),
         ("[durability]\nhold = '100ms'", "durability"),
-        ("[mqtt]\ncopy_per_subscription_id = true", "mqtt"),
+        ("[mqtt]\ncopy_per_subscription_id = false", "mqtt"),
         ("[store]\nlinger = '2s'", "store"),
         ("[limits]\nreceive_max = 7", "limits"),
     ] {

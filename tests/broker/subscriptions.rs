@@ -80,7 +80,7 @@ fn overlapping_subscriptions_bring_a_message_once_with_the_highest_level() {
 
 #[test]
 fn a_delivery_names_every_subscription_that_it_answers() {
-    let gateway = Gateway::start();
+    let gateway = Gateway::with(&["mqtt.copy_per_subscription_id=false"]);
     let mut subscriber = Login::persistent(Version::V5, "subscriber").open(gateway.address()).unwrap();
     subscriber.subscribe_all(Some(1), &[Filter::new("a/#", 1)]).unwrap();
     subscriber.subscribe_all(Some(268_435_455), &[Filter::new("a/b", 1), Filter::new("c", 1)]).unwrap();

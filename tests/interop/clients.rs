@@ -166,7 +166,7 @@ fn a_node_red_flow_subscribes_publishes_and_reconnects() {
 #[test]
 fn two_node_red_nodes_with_overlapping_topics_get_each_message() {
     let Some(node) = tools::node_red() else { return };
-    let gateway = Gateway::with(&["mqtt.copy_per_subscription_id=true"]);
+    let gateway = Gateway::start();
     let folder = tempfile::tempdir().unwrap();
     let _flow = flow(&node, &gateway, folder.path(), "5", 2);
     eventually("both subscriptions", PATIENCE.saturating_mul(2), || {

@@ -61,6 +61,7 @@ const INTENDED_BREAKS: &[(&str, &str)] = &[
     ("field /store/stats:.commits_here ", "it was always 0"),
     ("metric tidegate_store_lone_commits_total ", "it was always 0"),
     ("flag init: --receipts", "it had no effect"),
+    ("default mqtt.copy_per_subscription_id = ", "Node-RED ignores a message without the copies"),
     (
         "default access.default = ",
         "it is the same with an ACL; without one it never applied, and is no longer shown",

@@ -29,10 +29,11 @@ impl Session {
     /// Whether the window has room for all copies of a message, or is empty.
     #[inline]
     pub(crate) fn takes_copies(&self, options: &DeliveryOptions) -> bool {
+        let Some(ids) = &options.subscription_ids else { return true };
         if !self.gets_copies {
             return true;
         }
-        let copies = options.subscription_ids.as_ref().map_or(1, |ids| ids.len().min(COPIES_MAX));
+        let copies = ids.len().min(COPIES_MAX);
         let in_flight = usize::from(self.inflight.count());
         in_flight == 0 || in_flight + copies <= usize::from(self.window_max)
     }

@@ -124,16 +124,6 @@ fn every_example_loads() {
 }
 
 #[test]
-fn the_images_send_node_red_a_copy_for_each_subscription() {
-    for text in [
-        include_str!("../../../config/container/tidegate.toml"),
-        include_str!("../../../config/home-assistant/tidegate.toml"),
-    ] {
-        assert!(Case::new(text).settings().limits.copy_per_subscription_id, "{text}");
-    }
-}
-
-#[test]
 fn the_systemd_unit_starts_what_the_command_line_offers() {
     let unit = include_str!("../../../config/system/tidegate.service");
     assert!(unit.contains("\nType=notify\n") && unit.contains("\nRestart=always\n"));

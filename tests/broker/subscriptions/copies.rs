@@ -2,8 +2,6 @@
 
 use crate::harness::{Client, Filter, Gateway, Login, Message, Packet, SHORT, Version};
 
-const KEY: &str = "mqtt.copy_per_subscription_id=true";
-
 /// Its subscriptions have the identifiers 1, 2, ...
 fn subscriber(gateway: &Gateway, login: &Login, filters: &[Filter<'_>]) -> Client {
     let mut client = login.open(gateway.address()).unwrap();
@@ -19,7 +17,7 @@ fn publisher(gateway: &Gateway) -> Client {
 
 #[test]
 fn each_identifier_gets_a_copy_on_the_terms_of_its_subscription() {
-    let gateway = Gateway::with(&[KEY]);
+    let gateway = Gateway::start();
     let filters = [Filter::new("a/b", 2), Filter::new("a/#", 0).retain_as_published(), Filter::new("+/b", 2)];
     let mut client = subscriber(&gateway, &Login::persistent(Version::V5, "flows"), &filters);
     client.subscribe_all(Some(4), &[Filter::new("#", 1), Filter::new("a/+", 0)]).unwrap();
@@ -38,7 +36,7 @@ fn each_identifier_gets_a_copy_on_the_terms_of_its_subscription() {
 #[test]
 fn a_backlog_is_stored_once_and_its_copies_keep_their_order_and_the_receive_maximum() {
     for (window, qos_of_first) in [(1, 0), (2, 1), (5, 1)] {
-        let mut gateway = Gateway::with(&[KEY]);
+        let mut gateway = Gateway::start();
         let login = Login::persistent(Version::V5, "flows").receive_max(window);
         subscriber(&gateway, &login, &[Filter::new("a/b", 1), Filter::new("a/#", 1)]).disconnect().unwrap();
         publisher(&gateway).publish_all((0..20).map(|n| Message::new("a/b", n.to_string(), 1)), 20).unwrap();
@@ -69,7 +67,7 @@ fn a_backlog_is_stored_once_and_its_copies_keep_their_order_and_the_receive_maxi
 
 #[test]
 fn the_sixteenth_copy_carries_all_further_identifiers() {
-    let gateway = Gateway::with(&[KEY]);
+    let gateway = Gateway::start();
     let filter = |bits: u32| {
         (0..5).map(|at| if bits >> at & 1 == 0 { "a" } else { "+" }).collect::<Vec<_>>().join("/")
     };
