@@ -10,6 +10,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
 
 use rustls::version::{TLS12, TLS13};
+use tidegate_mqtt::ReasonCode;
 
 use super::process::{PASSWORD, Process, SubscriberWait, Waits, free_address};
 use super::twin::Program;
@@ -168,7 +169,7 @@ impl Lines {
                         let client = login.ask(strict).unwrap();
                         (client.connack.reason, client.connack.assigned_id.clone().filter(|id| id == "ann"))
                     } else {
-                        (if version.is_v5() { 0x84 } else { 1 }, None)
+                        (ReasonCode::UnsupportedProtocolVersion.byte(), None)
                     };
                     answers.insert(format!("MQTT {version}, ID {id:?}, user {:?}", login.user), answer);
                 }

@@ -19,7 +19,7 @@ impl Site {
         ca
     }
 
-    /// The reason code of the CONNACK.
+    /// The reason code of the CONNACK. A return code of MQTT 3.x is given as its equal in MQTT 5.0.
     fn answer(&self, login: &Login) -> u8 {
         login.ask(self.address).unwrap().connack.reason
     }
@@ -71,12 +71,12 @@ fn accept_protocol_versions_rejects_the_other_versions_until_a_reload_adds_them(
     let _gateway = site.run();
     let answers =
         || Version::ALL.map(|version| site.answer(&Login::fresh(version, &format!("meter-{version}"))));
-    assert_eq!(answers(), [1, 0, 0x84]);
+    assert_eq!(answers(), [0x84, 0, 0x84]);
     site.await_why("it speaks MQTT 5.0, which this listener does not accept");
 
     site.configure(&format!("{OPEN}accept_protocol_versions 3, 5\n"));
     assert!(site.command("reload").status.success());
-    assert_eq!(answers(), [0, 1, 0]);
+    assert_eq!(answers(), [0, 0x84, 0]);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn allow_zero_length_clientid_false_rejects_an_empty_id() {
         let _gateway = site.run();
         let answers =
             |id| [Version::V311, Version::V5].map(|version| site.answer(&Login::fresh(version, id)));
-        assert_eq!(answers(""), [2, 0x80]);
+        assert_eq!(answers(""), [0x85, 0x80]);
         site.await_why("its client ID is empty");
         assert_eq!(answers("meter"), [0, 0]);
     }
@@ -97,7 +97,7 @@ fn use_username_as_clientid_rejects_a_client_without_a_user_name() {
     let site = Site::new(&format!("{OPEN}use_username_as_clientid true\n"));
     let _gateway = site.run();
     let answers = Version::ALL.map(|version| site.answer(&Login::fresh(version, "nameless")));
-    assert_eq!(answers, [5, 5, 0x87]);
+    assert_eq!(answers, [0x87; 3]);
     site.await_why("it sends no user name");
 }
 
