@@ -317,7 +317,9 @@ fn a_complete_record_has_the_alarm_and_the_reading_with_its_time_and_id() {
 for row in sqlite3.connect(sys.argv[3]).execute(sys.argv[4]):
     print(*(it.decode() if isinstance(it, bytes) else it for it in row))' "$@"
 }
-until sqlite3 -separator ' ' messages.db 'SELECT topic FROM messages' 2>&1 | grep level; do sleep 0.1; done"#;
+for payload in 1 21.5; do
+    until sqlite3 -separator ' ' messages.db 'SELECT payload FROM messages' 2>&1 | grep -qx $payload; do sleep 0.1; done
+done"#;
     let text = text.replace("sudo apt install python3-paho-mqtt sqlite3", &copy).replace("sleep 5", wait);
     let steps = on_the_tutorials_site(&text);
     let Some(walked) = walk(steps, &["wrong", "SITE_SECRET"], &clients.python) else { return };

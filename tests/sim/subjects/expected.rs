@@ -42,8 +42,9 @@ impl Site {
         let limits = core::small_store();
         let disks = Disks::new(disk::options(&limits));
         let mut core = Core::start(&disks, &limits, seed, START);
-        core.leave_subscribed(WATCHER, "watcher", "alive/#");
         core.connect(WATCHER, "watcher", SessionExpiry::Never, 100);
+        core.subscribe(WATCHER, &["alive/#"]);
+        core.run();
         Self {
             limits,
             disks,
