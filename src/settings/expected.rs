@@ -142,8 +142,11 @@ impl<'a> Roster<'a> {
 /// Whether a user of this name exists, as far as the gateway can tell. Tokens and certificates bring names that
 /// no file lists.
 fn may_log_in(user: &str, settings: &Settings, access: &Access) -> bool {
-    let has_password = access.policy.users.as_ref().is_some_and(|users| users.find(user).is_some());
-    has_password || !access.rules.lists_all_users || settings.access.jwt.is_some()
+    match &access.policy.users {
+        Some(users) if users.is_deleted(user) => false,
+        Some(users) if users.find(user).is_some() => true,
+        _ => !access.rules.lists_all_users || settings.access.jwt.is_some(),
+    }
 }
 
 pub(crate) fn is_pattern(name: &str) -> bool {

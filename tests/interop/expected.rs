@@ -223,7 +223,8 @@ fn a_reload_expects_a_new_user_and_forgets_a_deleted_one() {
     assert_eq!([next_state(), next_state()], ["alive/freezer-1 ", "alive/freezer-2 0"]);
     await_overdue(&gateway, &["freezer-2"]);
 
-    write_users(&gateway, &["panel"]);
+    let passwords = gateway.folder().join("passwords").display().to_string();
+    assert!(run_program(&["passwd", "-D", &passwords, "freezer-2"], gateway.folder()).status.success());
     let reload = gateway.run(&["reload"]).output;
     assert!(unwrapped(&reload).contains("\"freezer-*\" matches nobody"), "{reload}");
     await_overdue(&gateway, &[]);

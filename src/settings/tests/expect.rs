@@ -61,6 +61,17 @@ fn a_user_without_a_password_is_expected_only_where_it_can_log_in() {
 }
 
 #[test]
+fn a_deleted_user_is_not_expected_even_where_users_need_no_password() {
+    let text = "expect = [{ user = ['gone', 'g*', 'other'], within = '1m' }]
+        listener = [{ url = 'mqtt://127.0.0.1', allow_anonymous = true, trust_user_names = true }]
+        access = { password_file = 'users' }";
+    let case = Case::new(text).file("users", "gone:!\n");
+    let settings = case.settings();
+    let devices = settings.expected_devices(&settings.read_access().unwrap());
+    assert_eq!(devices.iter().map(|device| &*device.name).collect::<Vec<_>>(), ["other"]);
+}
+
+#[test]
 fn a_device_gets_no_state_topic_that_is_invalid_or_taken() {
     let rules = "expect = [{ client = ['a/b', 'a+', '$SYS', 'a'], within = '1m', state_topic = '%c/alive' },
         { client = 'b', within = '1m', state_topic = 'a/alive' }]";
