@@ -10,7 +10,7 @@ use crate::admin::web_access::{OURS, Site};
 use crate::harness::{Gateway, Login, PATIENCE, Version, admin, eventually};
 
 /// A valid request and its body for each changing route, in an order in which each finds what it needs.
-const REQUESTS: [(&str, &str); 30] = [
+const REQUESTS: [(&str, &str); 28] = [
     ("POST /api/v1/open", ""),
     ("POST /api/v1/login", r#"{"user":"ann","password":"ann"}"#),
     ("POST /api/v1/logout", ""),
