@@ -17,7 +17,7 @@ use super::Check;
 use super::memory::{handshakes_within, not_fitted, three_quarters};
 use crate::Listener;
 use crate::raw::{MIB, Raw, RawLimits};
-use crate::show::{memory_parts, memory_sum};
+use crate::show::{memory_parts, memory_sum, tls_sessions_bytes};
 
 /// Machines with more memory have the built-in defaults.
 const SMALL_MACHINE_BYTES_MAX: u64 = 1024 * MIB;
@@ -106,7 +106,9 @@ fn of_small_machine(
 
     // Handshakes are brief, so they may use the third quarter. A configured limit takes none of it.
     let step_of_listeners = first_fitting(memory, |step| fitted_sum(step, listeners));
-    defaults.handshakes_max = handshakes_within(three_quarters(memory), &step_of_listeners, &[], listeners);
+    // As in `not_fitted`, TLS sessions lower no default of the table.
+    let ceiling = three_quarters(memory) + tls_sessions_bytes(&step_of_listeners, listeners);
+    defaults.handshakes_max = handshakes_within(ceiling, &step_of_listeners, &[], listeners);
 
     if memory >= WHOLE_BUFFERS_BYTES_MIN {
         let whole = BrokerConfig::default();
