@@ -206,6 +206,8 @@ fn bytes(value: &Value) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use tidegate_model::status::QueueKind;
+
     use super::*;
     use crate::Overview;
     use crate::report::overview::{History, LinkView, Problem};
@@ -233,7 +235,12 @@ mod tests {
 
     #[test]
     fn a_list_by_name_keeps_the_bridges_and_the_longest_queues() {
-        let queue = |name: String, messages| QueueLine { name, messages, ..QueueLine::default() };
+        let queue = |name: String, messages| QueueLine {
+            kind: QueueKind::parse(&name).0,
+            name,
+            messages,
+            ..QueueLine::default()
+        };
         let mut all = vec![queue("$bridge/dc".into(), 0)];
         all.extend((1..=1000).map(|n| queue(n.to_string(), n)));
 

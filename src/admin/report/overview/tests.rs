@@ -468,7 +468,7 @@ fn who_is_rejected_is_a_problem_until_it_is_here() {
         first: START,
         last: START + 14 * MINUTE,
         text: "It is rejected.".into(),
-        hint: "Correct it.".into(),
+        steps: tidegate_model::text::remedy::Remedy::from("Correct it.").steps().to_vec(),
         ..Refused::default()
     };
     let mut facts = Facts { refused: vec![RejectedClient { refused, is_here: false }], ..facts() };

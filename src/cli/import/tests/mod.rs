@@ -39,7 +39,8 @@ impl Memory {
 
 impl Files for Memory {
     fn read(&self, path: &Path) -> Result<String, ReadError> {
-        self.0.get(path).cloned().ok_or(ReadError::NoFile)
+        let text = self.0.get(path).ok_or(ReadError::NoFile)?;
+        tidegate_files::text::read_from(text.as_bytes(), u32::MAX.into()).map_err(ReadError::NotText)
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, ReadError> {
@@ -108,6 +109,7 @@ pub(super) fn assert_each_line_is_reported(files: &Memory, import: &Import) {
         if !path.ends_with("mosquitto.conf") && !found.keys().any(|(known, _)| *known == file) {
             continue;
         }
+        let text = tidegate_files::text::decode(text.as_bytes()).unwrap();
         for (number, line) in (1..).zip(text.lines()) {
             let is_option = !line.trim().is_empty() && !line.trim().starts_with('#');
             let count = found.get(&(file.clone(), number)).copied().unwrap_or(0);
