@@ -66,8 +66,10 @@ impl RuleSet {
         }
 
         if names_one(allowed) {
-            // A `deny` for one device that shares its user with others is not for more clients.
-            return !names_one(denied) || self.has_all_clients(denied, allowed);
+            // A `deny` for one device that shares its user with others is not for more clients. And a group does
+            // not name a user, even its only member.
+            let has_same_name = denied.exact_user().is_none() || allowed.exact_user().is_some();
+            return !names_one(denied) || (has_same_name && self.has_all_clients(denied, allowed));
         }
 
         // A listener is exempt from the ACL, as in the import of a Mosquitto listener without an `acl_file`.

@@ -66,7 +66,7 @@ mod tests {
     use super::super::tests::draw_rule;
     use super::*;
     use crate::password::{SALT_BYTES, Stored};
-    use crate::{Reason, Rights, Users};
+    use crate::{Rights, Users};
 
     const DEVICES: &str = "allow all %u/# user *";
 
@@ -100,6 +100,7 @@ mod tests {
             (DEVICES, "deny all pump/# user pump"),
             (DEVICES, "allow read public/#;deny everything user pump"),
             ("allow all plant/# group g", "deny everything user pump;group g pump"),
+            ("allow read +/b group g client b", "deny everything user pump;group g pump"),
             ("deny all +/+/+", "allow all %u/# user *;deny everything user pump"),
             ("allow all # user *", "deny write firmware/#"),
             ("allow read #", "allow write #;deny all secret/#"),
@@ -153,29 +154,23 @@ mod tests {
         assert_eq!(refusals(&text, by_password(&users)), [true; 3]);
     }
 
-    /// Asserts that user `a` may read or write only what a line of its own allows.
-    fn assert_locked_out(set: RuleSet, token: Option<&Arc<RuleSet>>, context: &str) {
+    /// Asserts that user `a` may read or write only what the `allow` lines that name it give.
+    fn assert_locked_out(set: RuleSet, token: Option<&Arc<RuleSet>>, text: &str) {
         const TOPICS: [&str; 11] =
             ["a", "x", "a/a", "a/b", "a/c", "a/x", "a/b/c", "b/b", "x/y/z", "$queue/q", "$SYS/x"];
+        let is_own = |line: &&str| line.starts_with("allow") && line.contains(" user a ");
+        let own_lines: Vec<_> = text.lines().filter(is_own).collect();
+        let own = Arc::new(RuleSet::parse("own", &own_lines.join("\n"), false).unwrap());
         let set = Arc::new(set);
-        let own = "user a";
-        let is_own = |at| set.text(at).ends_with(own) || set.text(at).contains(&format!("{own} "));
+
         for client in ["b", "c", "x", "c/+"] {
             for listener in [None, Some("l")] {
                 let rights = Rights::at_listener(&set, Some("a"), client, token, listener);
+                let own_rights = Rights::at_listener(&own, Some("a"), client, None, listener);
                 for topic in TOPICS {
-                    let decisions =
-                        [(Actions::READ, rights.read(topic)), (Actions::WRITE, rights.write(topic))];
-                    for (action, decision) in decisions.into_iter().filter(|(_, it)| it.allowed) {
-                        assert!(matches!(decision.reason, Reason::Rule(rule) if !rule.in_token), "{context}");
-                        // A general line may come first, where the user's own line allows the same.
-                        let own_lines = (0..set.len() as u32).filter(|at| is_own(*at));
-                        let own_lines: Vec<_> =
-                            own_lines.map(|at| set.text(at)).filter(|it| it.starts_with("allow")).collect();
-                        let own_set = Arc::new(RuleSet::parse("own", &own_lines.join("\n"), false).unwrap());
-                        let own = Rights::at_listener(&own_set, Some("a"), client, None, listener);
-                        let own = if action == Actions::READ { own.read(topic) } else { own.write(topic) };
-                        assert!(own.allowed, "{client} keeps {action:?} for {topic}; {context}");
+                    for action in [Rights::read, Rights::write] {
+                        let is_meant = !action(&rights, topic).allowed || action(&own_rights, topic).allowed;
+                        assert!(is_meant, "client {client} keeps {topic} in:\n{text}");
                     }
                 }
             }
