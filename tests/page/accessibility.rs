@@ -48,7 +48,7 @@ fn a_new_key_opens_the_page_where_it_is_open_already_and_a_restart_is_told_as_wh
     browser.until(&format!("{SHOWN}.includes('You were signed out')"));
     assert_eq!(browser.value("document.querySelectorAll('.alert').length"), 0);
     open_with_key(&mut browser, &gateway);
-    browser.until("state.login.rights === 'operator' && !state.expired");
+    browser.until("state.login.rights === 'operator' && !state.ended");
 }
 
 #[test]

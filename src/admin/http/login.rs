@@ -23,7 +23,7 @@ use tracing::info;
 
 use super::authorize::{Authorizer, COOKIE, cookie, refuse, with_address};
 use super::listener::Peer;
-use super::sessions::{KEY_MILLIS, SESSION_MILLIS, WebUser, parse_secret, secret_to_hex};
+use super::sessions::{KEY_MILLIS, LoginEnding, SESSION_MILLIS, WebUser, parse_secret, secret_to_hex};
 
 /// The length at which a name is truncated in the log.
 const NAME_BYTES_MAX: usize = 64;
@@ -82,7 +82,9 @@ async fn whoami(State(authorizer): State<Authorizer>, headers: HeaderMap) -> Res
         },
         None => false,
     };
-    Json(json!({ "api": 1, "name": name, "rights": rights, "passwords": passwords })).into_response()
+    let ended = cookie(&headers).and_then(|secret| authorizer.sessions().ending(&secret, authorizer.now()));
+    Json(json!({ "api": 1, "name": name, "rights": rights, "passwords": passwords, "ended": ended }))
+        .into_response()
 }
 
 /// A key, or a user with a password.
@@ -209,7 +211,7 @@ async fn logout(State(authorizer): State<Authorizer>, from: RemotePeer, headers:
         info!("{} has logged out of the web UI", with_address(&who.name, peer.as_ref()));
     }
     if let Some(secret) = cookie(&headers) {
-        authorizer.sessions().close(&secret);
+        authorizer.sessions().close(&secret, LoginEnding::Logout);
     }
     with_cookie(Json(json!({ "api": 1 })).into_response(), "", 0, peer.as_ref())
 }

@@ -1,12 +1,15 @@
 //! One-time keys of `tidegate open`, and sessions of the web UI. In memory only.
 //!
-//! Bounds: `KEYS_MAX` keys, of which the oldest is evicted, and `SESSIONS_MAX` sessions, of which the user
-//! with the most loses its oldest. Times are milliseconds of a monotonic clock.
+//! Bounds: `KEYS_MAX` keys, of which the oldest is evicted, `SESSIONS_MAX` sessions, of which the user
+//! with the most loses its oldest, and `ENDED_MAX` reasons why sessions have ended. Times are milliseconds of a
+//! monotonic clock.
 
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
+use serde::Serialize;
 use subtle::ConstantTimeEq;
 use tidegate_access::password::Stored;
 use tidegate_access::roles::Role;
@@ -19,6 +22,8 @@ pub(crate) const KEY_MILLIS: u64 = 600_000;
 const SESSIONS_MAX: usize = 32;
 /// The lifetime of a session.
 pub(crate) const SESSION_MILLIS: u64 = 12 * 3_600_000;
+/// The most ended sessions whose reason is remembered.
+const ENDED_MAX: usize = 128;
 
 /// 32 random bytes.
 pub type Secret = [u8; 32];
@@ -34,6 +39,19 @@ pub struct WebUser {
     pub password: Option<Stored>,
 }
 
+/// Why a session of the web UI has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum LoginEnding {
+    Logout,
+    Expired,
+    Restart,
+    NewPassword,
+    UserDeleted,
+    NoRole,
+    Evicted,
+}
+
 #[derive(Debug)]
 struct Entry {
     secret: Secret,
@@ -45,6 +63,8 @@ struct Entry {
 pub(crate) struct Sessions {
     keys: Vec<Entry>,
     open: Vec<Entry>,
+    /// The oldest first.
+    ended: VecDeque<(Secret, LoginEnding)>,
 }
 
 impl Sessions {
@@ -65,9 +85,11 @@ impl Sessions {
 
     /// Opens a session.
     pub(crate) fn open(&mut self, secret: Secret, who: WebUser, now: u64) {
-        self.open.retain(|entry| entry.until > now);
+        while let Some(at) = self.open.iter().position(|entry| entry.until <= now) {
+            self.end(at, LoginEnding::Expired);
+        }
         if self.open.len() >= SESSIONS_MAX {
-            self.open.remove(self.to_evict(who.role));
+            self.end(self.to_evict(who.role), LoginEnding::Evicted);
         }
         self.open.push(Entry { secret, who, until: now + SESSION_MILLIS });
     }
@@ -86,8 +108,30 @@ impl Sessions {
     }
 
     /// Ends a session.
-    pub(crate) fn close(&mut self, secret: &Secret) {
-        self.open.retain(|entry| !bool::from(entry.secret.ct_eq(secret)));
+    pub(crate) fn close(&mut self, secret: &Secret, why: LoginEnding) {
+        if let Some(at) = find(&self.open, secret, 0) {
+            self.end(at, why);
+        }
+    }
+
+    /// Why the session with this secret has ended. `None`: it is open, or the reason may have been forgotten.
+    pub(crate) fn ending(&self, secret: &Secret, now: u64) -> Option<LoginEnding> {
+        if let Some(at) = find(&self.open, secret, 0) {
+            return (self.open[at].until <= now).then_some(LoginEnding::Expired);
+        }
+        match self.ended.iter().find(|(ended, _)| bool::from(ended.ct_eq(secret))) {
+            Some((_, why)) => Some(*why),
+            // This process has never opened it.
+            None if self.ended.len() < ENDED_MAX => Some(LoginEnding::Restart),
+            None => None,
+        }
+    }
+
+    fn end(&mut self, at: usize, why: LoginEnding) {
+        if self.ended.len() == ENDED_MAX {
+            self.ended.pop_front();
+        }
+        self.ended.push_back((self.open.remove(at).secret, why));
     }
 }
 
@@ -135,8 +179,26 @@ mod tests {
         }
         assert_eq!((sessions.who(&[0; 32], 1), sessions.open.len()), (None, SESSIONS_MAX));
         assert!(sessions.who(&[1; 32], 1).is_some());
-        sessions.close(&[1; 32]);
+        sessions.close(&[1; 32], LoginEnding::Logout);
         assert_eq!(sessions.who(&[1; 32], 1), None);
+    }
+
+    #[test]
+    fn a_session_that_has_ended_has_its_true_reason_or_none() {
+        use LoginEnding::{Evicted, Expired, NewPassword, Restart};
+        let mut sessions = Sessions::default();
+        for n in 0..=SESSIONS_MAX as u8 {
+            sessions.open([n; 32], ann(), 0);
+        }
+        sessions.close(&[1; 32], NewPassword);
+        let reasons = [0, 1, 2, 255].map(|n| sessions.ending(&[n; 32], 1));
+        assert_eq!(reasons, [Some(Evicted), Some(NewPassword), None, Some(Restart)]);
+        assert_eq!(sessions.ending(&[2; 32], SESSION_MILLIS), Some(Expired));
+
+        for n in 40..250 {
+            sessions.open([n; 32], ann(), 0);
+        }
+        assert_eq!((sessions.ending(&[0; 32], 1), sessions.ended.len()), (None, ENDED_MAX));
     }
 
     #[test]

@@ -1,17 +1,17 @@
 // The entry point: chooses the view for the address, and polls the gateway while the tab is visible.
 
-import { ApiError, get, messageOf, needsLogin, send } from './api.js';
+import { ApiError, checkLogin, get, messageOf, needsLogin } from './api.js';
 import { h } from './dom.js';
 import { drawFrame } from './frame.js';
 import { currentRoute } from './route.js';
-import { events, expireLogin, state } from './state.js';
-import { loadAccess } from './views/access.js';
+import { events, onLoginChange, state } from './state.js';
+import { loadAccess, ownPassword } from './views/access.js';
 import { loadBridge } from './views/bridge.js';
 import { loadDevice } from './views/device.js';
 import { loadDevices } from './views/devices.js';
 import { loadLive, updateStream } from './views/live.js';
 import { loadLog } from './views/log.js';
-import { signIn } from './views/login.js';
+import { logIn, signIn } from './views/login.js';
 import { loadOverview } from './views/overview.js';
 import { loadQueue } from './views/queue.js';
 import { loadQueues } from './views/queues.js';
@@ -38,11 +38,14 @@ const VIEWS = new Map([
 
 const currentView = () => VIEWS.get(currentRoute().view) ?? /** @type {const} */ (['Overview', loadOverview]);
 
-/** The overview is the only view that may be open without a login. */
-const mustSignIn = () => state.locked || (!state.login.rights && VIEWS.has(currentRoute().view));
+/** The overview is the only view that may be open without a login. But it too tells of a login that was lost. */
+function mustSignIn() {
+  const isLost = state.ended !== '' && state.ended !== 'logout';
+  return state.locked || isLost || (!state.login.rights && VIEWS.has(currentRoute().view));
+}
 
-/** Data fits one view and one role. Both can change while a request is in flight. */
-const purpose = () => `${state.login.rights} ${location.hash.split('?')[0]}`;
+/** Data fits one view and one login. Both can change while a request is in flight. */
+const purpose = () => `${state.logins} ${location.hash.split('?')[0]}`;
 
 /** The last data that was loaded. @type {{ purpose: string, request: number, render?: Render, error?: string }} */
 let shown = { purpose: '', request: 0 };
@@ -51,8 +54,8 @@ let requests = 0;
 export function draw() {
   const [tab] = currentView();
   const { render, error } = shown.purpose === purpose() ? shown : {};
-  if (mustSignIn()) return drawFrame(tab, signIn());
   const loading = !error && h('p', { class: 'loading' }, 'Loading…');
+  if (mustSignIn()) return drawFrame(tab, state.login.passwords === undefined ? loading : [ownPassword(), signIn()]);
   // The identifier keeps the inputs of one view from being reused by the next.
   const content = render && state.overview && h('div', { class: 'view', id: purpose() }, render(state.overview));
   drawFrame(tab, [alert(error ?? ''), content || loading]);
@@ -70,24 +73,25 @@ export async function load() {
   } catch (error) {
     const render = shown.purpose === mine.purpose ? shown.render : undefined;
     if (!(error instanceof ApiError)) reportError(error);
-    else if (needsLogin(error)) expireLogin();
     // No response at all is reported by the frame.
-    else if (error.status > 0 && isNewest()) shown = { ...mine, render, error: error.message };
+    else if (error.status > 0 && !needsLogin(error) && isNewest()) shown = { ...mine, render, error: error.message };
   }
   draw();
 }
 
-async function loadSummary() {
+/** Loads the login, the overview and the current view. */
+async function refresh() {
   try {
+    await checkLogin();
     state.overview = await get('overview', { history: 0 });
     if (state.unreachable) state.error = '';
     Object.assign(state, { respondedAt: Date.now(), unreachable: false, locked: false });
   } catch (error) {
-    state.locked = needsLogin(error);
-    if (state.locked) expireLogin();
+    if (needsLogin(error)) Object.assign(state, { respondedAt: Date.now(), locked: !state.login.rights });
     state.respondedAt ||= Date.now();
-    state.unreachable = !state.locked && Date.now() - state.respondedAt >= RETRY_MS;
+    state.unreachable = Date.now() - state.respondedAt >= RETRY_MS;
   }
+  await load();
 }
 
 let timer = 0;
@@ -95,10 +99,9 @@ let timer = 0;
 export async function poll() {
   clearTimeout(timer);
   if (document.hidden) return updateStream();
-  await loadSummary();
-  await load();
+  await refresh();
   clearTimeout(timer);
-  timer = setTimeout(poll, state.unreachable || !state.overview ? RETRY_MS : POLL_MS);
+  timer = setTimeout(poll, state.unreachable ? RETRY_MS : POLL_MS);
 }
 
 /** Logs in with the key of `tidegate open`, if the address has one, and starts polling. */
@@ -107,11 +110,8 @@ async function start() {
   if (key) {
     // The key must not stay in the browser's history.
     history.replaceState(null, '', location.pathname);
-    await send('POST', 'login', { key }).catch((error) => { state.error = messageOf(error); });
+    await logIn({ key }).catch((error) => { state.error = messageOf(error); });
   }
-  // Without a response the first poll reports it.
-  state.login = await get('login').catch(() => state.login);
-  if (state.login.rights) state.expired = false;
   poll();
 }
 
@@ -125,5 +125,10 @@ addEventListener('hashchange', () => {
 });
 document.addEventListener('visibilitychange', poll);
 events.addEventListener('redraw', draw);
-events.addEventListener('reload', () => (state.locked ? poll() : load()));
+events.addEventListener('reload', () => (state.overview ? load() : refresh()));
+onLoginChange(() => {
+  shown = { purpose: '', request: requests };
+  draw();
+  refresh();
+});
 start();

@@ -1,6 +1,7 @@
 // The dialog that asks before an action disconnects devices or deletes messages.
 
 import { h } from './dom.js';
+import { events } from './state.js';
 import { NO_AUTOCORRECT, actions } from './widgets.js';
 
 /**
@@ -27,9 +28,11 @@ export function confirm({ title, text, action, name }) {
       h('button', { type: 'button', onclick: cancel, autofocus: !name }, 'Cancel'))));
   document.body.append(dialog);
   addEventListener('hashchange', cancel);
+  events.addEventListener('login', cancel);
   dialog.showModal();
   return new Promise((resolve) => dialog.addEventListener('close', () => {
     removeEventListener('hashchange', cancel);
+    events.removeEventListener('login', cancel);
     dialog.remove();
     resolve(dialog.returnValue === 'yes');
   }));

@@ -21,10 +21,10 @@ export function drawFrame(tab, content) {
   const silence = unreachable ? `No response from the gateway since ${timestamp(respondedAt)}. Retrying every 5 s.` : '';
   document.body.classList.toggle('stale', unreachable);
   fill(element('main'), alert(silence), alert(error), content);
-  if (!overview) return;
-  document.title = (unreachable ? '○ ' : overview.health.state === 'ready' ? '' : '● ') + overview.gateway.name;
-  fill(element('head'), header(overview, tab));
-  fill(element('foot'), footer(overview));
+  const mark = unreachable ? '○ ' : overview?.health.state === 'ready' ? '' : '● ';
+  document.title = overview ? mark + overview.gateway.name : 'tidegate';
+  fill(element('head'), overview && header(overview, tab));
+  fill(element('foot'), overview && footer(overview));
 }
 
 /** @param {Overview} overview @param {string} current */

@@ -1,4 +1,4 @@
-// What all views share, and the two events by which they ask for an update.
+// What all views share, and the events by which they ask for an update.
 
 /** @import { Child } from './dom.js' */
 /** @import { Route } from './route.js' */
@@ -13,10 +13,12 @@
 export const state = {
   /** @type {Overview | null} */
   overview: null,
-  /** @type {Login} */
+  /** It lacks `passwords` until the gateway has been asked. @type {Login} */
   login: { name: null, rights: null },
-  /** The session has ended without a logout. */
-  expired: false,
+  /** Counts the changes of `login`. A response from before a change belongs to somebody else. */
+  logins: 0,
+  /** Why the last login has ended; empty if none has, or there is a new one. */
+  ended: '',
   /** Even the overview needs a login. */
   locked: false,
   /** When the gateway last responded. */
@@ -29,11 +31,6 @@ export const state = {
 
 export const isOperator = () => state.login.rights === 'operator';
 
-export function expireLogin() {
-  state.expired ||= state.login.rights !== null;
-  state.login.rights = null;
-}
-
 export const events = new EventTarget();
 
 /** Renders the current view again. */
@@ -41,3 +38,15 @@ export const redraw = () => void events.dispatchEvent(new Event('redraw'));
 
 /** Requests the data of the current view again, and renders it. */
 export const reload = () => void events.dispatchEvent(new Event('reload'));
+
+/** Registers what a module does to forget all that it has loaded. @param {() => void} forget */
+export const onLoginChange = (forget) => events.addEventListener('login', forget);
+
+/** Goes on with another login, or with none. Nothing stays of what the former one has loaded. @param {Login} login */
+export function changeLogin(login) {
+  state.login = { ...state.login, ...login };
+  state.logins++;
+  state.ended = login.rights ? '' : login.ended ?? 'unknown';
+  Object.assign(state, { overview: null, locked: false, error: '' });
+  events.dispatchEvent(new Event('login'));
+}

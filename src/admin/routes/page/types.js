@@ -2,7 +2,7 @@
 // The Rust structs of the same names document the fields. Times are milliseconds since 1970.
 
 /** @typedef {'operator' | 'viewer'} Rights */
-/** @typedef {{ name: string | null, rights: Rights | null, passwords?: boolean }} Login */
+/** @typedef {{ name: string | null, rights: Rights | null, passwords?: boolean, ended?: string | null }} Login */
 
 /**
  * @typedef {object} Overview

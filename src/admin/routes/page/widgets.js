@@ -1,6 +1,6 @@
 // Sections, buttons and forms that all views use.
 
-import { messageOf } from './api.js';
+import { messageOf, needsLogin } from './api.js';
 import { h } from './dom.js';
 import { capitalized } from './format.js';
 import { reload, state } from './state.js';
@@ -60,7 +60,7 @@ async function run(event, action) {
   try {
     await action();
   } catch (error) {
-    state.error = messageOf(error);
+    if (!needsLogin(error)) state.error = messageOf(error);
   }
   busy.delete(source);
   reload();

@@ -6,7 +6,7 @@ import { h } from '../dom.js';
 import { counted, number } from '../format.js';
 import { PAGE_SIZE, cursorOf, cursorPager, search, toolbar } from '../list.js';
 import { link } from '../route.js';
-import { isOperator, state } from '../state.js';
+import { isOperator, onLoginChange, state } from '../state.js';
 import { actions, button, columns, field, form, note, section } from '../widgets.js';
 import { aclCheck } from './acl.js';
 import { account } from './login.js';
@@ -15,10 +15,19 @@ import { account } from './login.js';
 /** @typedef {{ name: string, rights: Rights | null }} User */
 /** @typedef {{ users: User[], total: number, next: string | null, file: string | null }} UserList */
 
-/** @typedef {{ name: string, password: string | null, trouble: string | null }} Change */
+/** @typedef {{ name: string, password: string | null, trouble: string | null, isOwn: boolean }} Change */
 
 /** The last change, until it is dismissed. @type {Change | null} */
 let changed = null;
+
+/** A new password ends the logins of its user. An operator who has just generated their own must still see it. */
+const endedOwnLogin = () => Boolean(changed?.isOwn) && state.ended === 'new_password';
+
+onLoginChange(() => { if (!endedOwnLogin()) changed = null; });
+addEventListener('hashchange', () => { if (!endedOwnLogin()) changed = null; });
+
+/** For the sign-in form. */
+export const ownPassword = () => changed && outcome(changed);
 
 /** @param {string} name */
 const pathOf = (name) => `users/${encodeURIComponent(name)}`;
@@ -63,9 +72,12 @@ async function setPassword({ name, password }, element) {
     const title = `Change the password of the user ${name}?`;
     if (!await confirm({ title, text, action, name: clients > 1 ? name : undefined })) return;
   }
+  const { logins } = state;
+  const isOwn = name === state.login.name;
   /** @type {{ password: string | null, trouble: string | null }} */
   const result = await send('PUT', pathOf(name), password ? { password } : {});
-  changed = { name, ...result };
+  changed = { name, ...result, isOwn };
+  if (logins !== state.logins && !endedOwnLogin()) changed = null;
   element.reset();
 }
 

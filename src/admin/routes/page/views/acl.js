@@ -2,6 +2,7 @@
 
 import { get } from '../api.js';
 import { h } from '../dom.js';
+import { onLoginChange } from '../state.js';
 import { actions, field, form, note, pill, section } from '../widgets.js';
 
 /**
@@ -15,7 +16,9 @@ const ACTIONS = { write: 'Publish', read: 'Receive', subscribe: 'Subscribe' };
 
 /** The last result. @type {(Explanation & { topic: string }) | null} */
 let result = null;
-addEventListener('hashchange', () => { result = null; });
+const forget = () => { result = null; };
+addEventListener('hashchange', forget);
+onLoginChange(forget);
 
 /** @param {import('../types.js').Client} [device] Without it the form asks for user and client ID. */
 export function aclCheck(device) {

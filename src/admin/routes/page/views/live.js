@@ -1,11 +1,11 @@
 // Live messages, and a form to publish one. The stream is open only while this view is visible.
 
-import { send, url } from '../api.js';
+import { ApiError, needsLogin, send, stream } from '../api.js';
 import { h } from '../dom.js';
 import { capitalized, counted, payload, shortened, size, timestamp } from '../format.js';
 import { toolbar } from '../list.js';
 import { currentRoute, setParams } from '../route.js';
-import { isOperator, redraw } from '../state.js';
+import { isOperator, onLoginChange, redraw } from '../state.js';
 import { NO_AUTOCORRECT, actions, field, forOperators, form, messageTabs, note, section, toggle } from '../widgets.js';
 
 /** @import { WatchedMessage } from '../types.js' */
@@ -28,6 +28,11 @@ export const live = {
 
 const publisher = { isOpen: false, result: '' };
 
+onLoginChange(() => {
+  restart({});
+  publisher.result = '';
+});
+
 /** Opens or closes the stream, as the view, the tab and the role require. */
 export function updateStream() {
   const { view, params } = currentRoute();
@@ -49,16 +54,16 @@ function closeStream() {
 }
 
 async function openStream() {
-  const stream = live.stream = new AbortController();
+  const mine = live.stream = new AbortController();
   try {
-    const query = { filter: live.filter || '#', client: live.client };
-    const response = await fetch(url('watch', query), { signal: stream.signal });
-    if (response.ok && response.body) await readEvents(response.body.getReader());
-    else Object.assign(live, { paused: true, warning: (await response.json()).error });
-  } catch {
+    const reader = await stream('watch', { filter: live.filter || '#', client: live.client }, mine.signal);
+    if (reader) await readEvents(reader);
+  } catch (error) {
     // The frame reports an unreachable gateway, and the next poll opens a new stream.
+    const isRejected = error instanceof ApiError && error.status > 0 && !needsLogin(error);
+    if (isRejected && live.stream === mine) Object.assign(live, { paused: true, warning: error.message });
   }
-  if (live.stream === stream) live.stream = null;
+  if (live.stream === mine) live.stream = null;
   redraw();
 }
 

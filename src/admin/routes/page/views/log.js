@@ -1,10 +1,10 @@
 // The last lines of the log, the newest first.
 
-import { get, logins, url } from '../api.js';
+import { get, url } from '../api.js';
 import { h } from '../dom.js';
 import { timestamp } from '../format.js';
 import { pager, pagingOf, refilter, search, toolbar } from '../list.js';
-import { isOperator, state } from '../state.js';
+import { isOperator, onLoginChange, state } from '../state.js';
 import { forOperators, note, pill, section, toggle } from '../widgets.js';
 
 /** @import { LogLine } from '../types.js' */
@@ -20,9 +20,10 @@ export const log = {
   paused: false,
 };
 
+onLoginChange(() => Object.assign(log, { lines: [], next: 0, process: '', paused: false }));
+
 async function fetchLines() {
-  // The login after a restart may come before the next overview.
-  const process = `${state.overview?.gateway.started} ${logins}`;
+  const process = `${state.overview?.gateway.started} ${state.logins}`;
   // Two requests may be in flight. Each response continues the lines that its own request knew.
   const [known, after] = log.process === process ? [log.lines, log.next] : [[], 0];
   /** @type {{ lines: LogLine[], next: number }} */

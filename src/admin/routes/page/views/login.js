@@ -2,27 +2,46 @@
 
 import { send } from '../api.js';
 import { h } from '../dom.js';
-import { isOperator, state } from '../state.js';
+import { changeLogin, isOperator, state } from '../state.js';
 import { actions, button, field, form, section } from '../widgets.js';
 
-/** @param {Record<string, string>} credentials */
-async function logIn(credentials) {
-  /** @type {import('../types.js').Login} */
-  const login = await send('POST', 'login', credentials);
-  Object.assign(state, { login: { ...state.login, ...login }, expired: false });
+/** @import { Login } from '../types.js' */
+
+/** @type {Record<string, string | undefined>} */
+const ENDINGS = {
+  logout: 'You have signed out.',
+  restart: 'You were signed out: the gateway has restarted.',
+  expired: 'You were signed out: a login lasts for 12 hours.',
+  new_password: 'You were signed out: your user has a new password.',
+  user_deleted: 'You were signed out: your user was deleted.',
+  no_role: 'You were signed out: your user may no longer use the web UI.',
+  evicted: 'You were signed out: too many logins were open.',
+};
+const UNKNOWN_ENDING = 'You were signed out: your login is no longer valid. One lasts for at most 12 hours.';
+
+/** All tabs share the cookie, and a hidden one does not ask the gateway. */
+const tabs = new BroadcastChannel(location.pathname);
+tabs.addEventListener('message', ({ data }) => changeLogin(data));
+
+/** @param {Login} login */
+function changeInAllTabs(login) {
+  tabs.postMessage(login);
+  changeLogin(login);
 }
+
+/** @param {Record<string, string>} credentials */
+export const logIn = async (credentials) => changeInAllTabs(await send('POST', 'login', credentials));
 
 async function logOut() {
   await send('POST', 'logout');
-  Object.assign(state.login, { name: null, rights: null });
+  changeInAllTabs({ name: null, rights: null, ended: 'logout' });
 }
 
 export function signIn() {
   const { passwords } = state.login;
   const head = [
     h('h1', {}, 'Sign in'),
-    state.expired
-      && h('p', { class: 'warn', role: 'status' }, 'You were signed out: the gateway restarted, or the session expired.'),
+    state.ended && h('p', { class: 'warn', role: 'status' }, ENDINGS[state.ended] ?? UNKNOWN_ENDING),
   ];
   const withKey = [
     h('p', {}, 'On the gateway, run ', h('code', {}, 'sudo tidegate open'), '.'),

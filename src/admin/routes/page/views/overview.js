@@ -5,7 +5,7 @@ import { chart } from '../chart.js';
 import { h } from '../dom.js';
 import { counted, duration, number, packed, rate, shortened, size } from '../format.js';
 import { link, setParams } from '../route.js';
-import { state } from '../state.js';
+import { onLoginChange, state } from '../state.js';
 import { actions, columns, note, properties, remedySteps, section, toggle } from '../widgets.js';
 import { LINK_PROBLEMS, ledger, linkRow } from './bridge.js';
 import { busyQueueTable } from './queues.js';
@@ -23,6 +23,7 @@ const SEVERITIES = { info: 'Note', warn: 'Warning', bad: 'Alarm' };
 
 /** @type {{ key: string, at: number, history?: History }} */
 let cached = { key: '', at: 0 };
+onLoginChange(() => { cached = { key: '', at: 0 }; });
 
 /** @type {import('../state.js').Loader} */
 export async function loadOverview({ params }) {
