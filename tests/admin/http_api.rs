@@ -109,7 +109,7 @@ fn login_and_live_view_work_behind_nginx_as_the_manual_sets_it_up() {
     let key = json!({ "key": site.key() }).to_string();
     let (code, head, body) = site.ask("POST /api/v1/login", &[&host, &origin, OURS], &key);
     assert_eq!(code, 200, "{body}");
-    let cookie = head.split([' ', ';']).find(|word| word.starts_with("tidegate=")).unwrap();
+    let cookie = head.split([' ', ';']).find(|word| word.starts_with("tidegate")).unwrap();
     let open = |path: &str| {
         let mut stream = eventually("nginx", PATIENCE, || {
             TcpStream::connect(("127.0.0.1", site.port)).map_err(|error| error.to_string())

@@ -6,7 +6,7 @@
 //! cookie.
 
 use axum::extract::{ConnectInfo, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
@@ -21,7 +21,7 @@ use tidegate_access::{AddressKey, Denied, Login, Method};
 use tidegate_model::refusals::text::plain;
 use tracing::info;
 
-use super::authorize::{Authorizer, COOKIE, cookie, refuse, with_address};
+use super::authorize::{Authorizer, cookie, cookie_name, refuse, with_address};
 use super::listener::Peer;
 use super::sessions::{KEY_MILLIS, LoginEnding, SESSION_MILLIS, WebUser, parse_secret, secret_to_hex};
 
@@ -98,6 +98,7 @@ struct Presented {
 async fn login(
     State(authorizer): State<Authorizer>,
     from: RemotePeer,
+    headers: HeaderMap,
     Json(credentials): Json<Presented>,
 ) -> axum::response::Result<Response> {
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
@@ -115,12 +116,8 @@ async fn login(
     info!("{} has logged in to the web UI", with_address(&who.name, peer.as_ref()));
     let answer = Json(json!({ "api": 1, "name": &*who.name, "rights": who.role }));
     authorizer.sessions().open(session_secret, who, authorizer.now());
-    Ok(with_cookie(
-        answer.into_response(),
-        &secret_to_hex(&session_secret),
-        SESSION_MILLIS / 1000,
-        peer.as_ref(),
-    ))
+    let cookie = set_cookie(&secret_to_hex(&session_secret), SESSION_MILLIS / 1000, &headers, peer.as_ref());
+    Ok(([(header::SET_COOKIE, cookie)], answer).into_response())
 }
 
 fn by_key(authorizer: &Authorizer, key: &str) -> Option<WebUser> {
@@ -213,13 +210,16 @@ async fn logout(State(authorizer): State<Authorizer>, from: RemotePeer, headers:
     if let Some(secret) = cookie(&headers) {
         authorizer.sessions().close(&secret, LoginEnding::Logout);
     }
-    with_cookie(Json(json!({ "api": 1 })).into_response(), "", 0, peer.as_ref())
+    ([(header::SET_COOKIE, set_cookie("", 0, &headers, peer.as_ref()))], Json(json!({ "api": 1 })))
+        .into_response()
 }
 
-fn with_cookie(mut response: Response, value: &str, seconds: u64, peer: Option<&Peer>) -> Response {
-    let secure = if peer.is_some_and(|peer| peer.is_secure) { "; Secure" } else { "" };
-    let cookie = format!("{COOKIE}={value}; HttpOnly; SameSite=Strict; Path=/; Max-Age={seconds}{secure}");
-    let cookie = HeaderValue::from_str(&cookie).expect("hexadecimal digits and our own words are a header");
-    response.headers_mut().insert(header::SET_COOKIE, cookie);
-    response
+/// The header `Set-Cookie` for a request with these `headers`.
+fn set_cookie(value: &str, seconds: u64, headers: &HeaderMap, peer: Option<&Peer>) -> String {
+    // Behind a proxy that ends TLS, only the browser and the proxy know of it.
+    let says_https = |name| headers.get(name).is_some_and(|value| value.as_bytes().starts_with(b"https"));
+    let uses_tls =
+        peer.is_some_and(|peer| peer.is_secure) || says_https("origin") || says_https("x-forwarded-proto");
+    let secure = if uses_tls { "; Secure" } else { "" };
+    format!("{}={value}; HttpOnly; SameSite=Strict; Path=/; Max-Age={seconds}{secure}", cookie_name(headers))
 }
