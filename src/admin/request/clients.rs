@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tidegate_model::refusals::Cause;
-use tidegate_model::status::Overdue;
+use tidegate_model::status::{Overdue, QueueKind};
 
 use crate::report::refused::Refused;
 
@@ -17,6 +17,8 @@ pub const CLIENTS_LISTED_MAX: usize = 1000;
 pub struct Client {
     /// Client identifier.
     pub client: String,
+    /// The `client-id` header of a connected STOMP client, whose identifier is always assigned.
+    pub stomp_client_id: Option<String>,
     /// Whether the client is connected.
     pub connected: bool,
     /// The address of the client's current or last connection; `None`: this machine, or not known.
@@ -45,10 +47,13 @@ pub struct Client {
     /// Age of the oldest waiting message in milliseconds; `None`: none waits, or the age is not known without
     /// reading the disk.
     pub oldest_ms: Option<u64>,
-    /// Messages in flight: sent to the client and not yet acknowledged. `waiting` includes them.
+    /// Messages in flight: sent to the client and not yet acknowledged, also from named queues and from its
+    /// shared and durable subscriptions.
     pub under_way: u64,
-    /// Number of subscriptions.
+    /// Number of subscriptions, also those to named queues and the durable ones.
     pub subscriptions: u64,
+    /// Number of open STOMP transactions.
+    pub transactions: u64,
     /// Messages a second that the client publishes.
     pub per_s: f64,
     /// Topic and payload bytes a second that the client publishes.
@@ -83,6 +88,12 @@ impl Client {
         self.backlog.map_or(self.waiting, |backlog| backlog.own)
     }
 
+    /// The [queued](Self::queued) messages, and those of the durable subscriptions that the client has open.
+    /// It is for lists in which such a subscription has no row of its own.
+    pub fn queued_with_durable(&self) -> u64 {
+        self.queued() + self.backlog.map_or(0, |backlog| backlog.durable)
+    }
+
     /// The total size of the [queued](Self::queued) messages.
     pub fn queued_bytes(&self) -> u64 {
         self.backlog.map_or(self.waiting_bytes, |backlog| backlog.own_bytes)
@@ -104,6 +115,8 @@ pub struct ClientBacklog {
     pub own_bytes: u64,
     /// Messages in the shared subscriptions of which the client is a member.
     pub shared: u64,
+    /// Messages in the durable STOMP subscriptions that the client has open.
+    pub durable: u64,
     /// Messages that are deleted with the session: `own`, and those of each shared subscription and
     /// `auto-delete` queue that has no other member.
     pub ends_with_session: u64,
@@ -155,10 +168,35 @@ pub struct WillView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Subscription {
-    /// The topic filter as the client sent it.
+    /// The topic filter as the client sent it. That of a named queue is `$queue/NAME`.
     pub filter: String,
     /// Granted quality of service.
     pub qos: u8,
+    /// The named queue, shared subscription or durable subscription that it takes from; `None`: the client's own
+    /// queue.
+    pub queue: Option<SubscribedQueue>,
+}
+
+/// The queue that a subscription takes from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SubscribedQueue {
+    /// The queue's name in the API.
+    pub name: String,
+    /// Whose queue it is: `client` stands for a durable subscription.
+    pub kind: QueueKind,
+    /// Messages of the queue that are in flight to this client.
+    pub in_flight: u64,
+}
+
+/// A STOMP transaction that has begun, and is not yet committed, prepared or aborted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OpenTransaction {
+    /// Messages that a commit will publish.
+    pub publishes: u64,
+    /// Deliveries that a commit will settle.
+    pub settles: u64,
 }
 
 /// A topic that a client has published to.
@@ -203,6 +241,8 @@ pub struct ClientDetails {
     pub address_states: Option<ClientStates>,
     /// The client's subscriptions.
     pub subscriptions: Vec<Subscription>,
+    /// The client's open transactions, the oldest first.
+    pub transactions: Vec<OpenTransaction>,
     /// The topics that the client has published to recently, the latest first.
     pub topics: Vec<SentTo>,
     /// The ACL rules that apply to the client, in order, with file and line; `None`: there is no ACL.
@@ -268,7 +308,7 @@ pub enum Sort {
 pub struct ClientListQuery {
     /// The sort order.
     pub sort: Sort,
-    /// Lists only clients whose identifier, user name or address contains this text, ignoring case.
+    /// Lists only clients whose identifier, `client-id` header, user name or address contains this text, ignoring case.
     pub find: String,
     /// The page size, at most [`CLIENTS_LISTED_MAX`].
     pub limit: Option<usize>,
@@ -300,7 +340,7 @@ impl ClientListQuery {
         self.limit.unwrap_or(CLIENTS_LISTED_MAX).min(CLIENTS_LISTED_MAX)
     }
 
-    /// Whether `find` is empty or occurs in one of `texts`: a client's identifier, user name and address.
+    /// Whether `find` is empty or occurs in one of `texts`: a client's names and address.
     pub fn means(&self, texts: &[Option<&str>]) -> bool {
         let find = self.find.to_lowercase();
         find.is_empty() || texts.iter().flatten().any(|text| text.to_lowercase().contains(&find))

@@ -7,6 +7,7 @@ use tidegate_model::status::{DataUsage, QueueKind};
 
 use super::conditions::MessageFilter;
 use crate::report::overview::QueueView;
+pub use crate::report::overview::TransactionLine;
 
 /// The default count of a peek.
 pub const PEEK_COUNT: usize = 10;
@@ -256,19 +257,6 @@ pub struct Imported {
     pub properties: Vec<(String, String)>,
     /// The payload.
     pub payload: Vec<u8>,
-}
-
-/// A prepared transaction.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct TransactionLine {
-    /// The transaction's identifier.
-    pub xid: String,
-    /// When the transaction was prepared, in milliseconds since 1970.
-    pub since: u64,
-    /// Messages that a commit will publish.
-    pub publishes: u64,
-    /// Deliveries that a commit will settle.
-    pub settles: u64,
 }
 
 /// A request about queues or prepared transactions.

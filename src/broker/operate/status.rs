@@ -4,7 +4,7 @@ use tidegate_model::api::Will;
 use tidegate_model::status::{
     Retained, Sessions, Status, StoreCapacity, StoreStatus, UnpackStatus, Work, causes,
 };
-use tidegate_model::{ConnId, Now, Qos, SessionExpiry, Wall};
+use tidegate_model::{ConnId, Now, SessionExpiry, Wall};
 
 use crate::Broker;
 use crate::dispatch::classes::is_memory;
@@ -70,7 +70,7 @@ pub struct SessionStatus<'a> {
     pub expiry: SessionExpiry,
     /// When the last connection ended. 0 while the client is connected.
     pub disconnected: Wall,
-    /// The number of subscriptions.
+    /// The number of subscriptions, with the STOMP consumers of named queues.
     pub subscriptions: usize,
     /// The number of deliveries in flight.
     pub inflight: u16,
@@ -263,14 +263,6 @@ impl Broker {
         Some(backlog)
     }
 
-    /// What a client subscribes to.
-    pub fn subscriptions_of(&self, client_id: &str) -> impl Iterator<Item = (&str, Qos)> {
-        let session =
-            self.dispatcher.sessions.by_client().get(client_id).map(|key| &self.dispatcher.sessions[*key]);
-        let subscriptions = session.into_iter().flat_map(|session| session.subscriptions());
-        subscriptions.map(|(filter, subscription)| (&**filter, subscription.options.qos))
-    }
-
     /// The will of a client, until it is published or cancelled.
     pub fn will_of(&self, client_id: &str) -> Option<&Will> {
         self.wills.of(client_id)
@@ -290,7 +282,7 @@ impl Broker {
             internal: !session.kind().is_client(),
             expiry: session.expiry(),
             disconnected: session.disconnected(),
-            subscriptions: session.subscriptions().len(),
+            subscriptions: session.subscriptions().len() + session.consumer_count(),
             inflight: session.inflight().count(),
             inbound: session.inbound().len(),
             dropped_qos0: session.dropped_qos0(),

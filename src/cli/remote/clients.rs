@@ -52,7 +52,7 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
     let overdue = overdue.unwrap_or_default();
     let screen = Screen::stdout();
     let notes = if screen.is_some() {
-        legend(&clients) + &rejected_note(&admin, &args.local, &clients)?
+        legend(&clients) + &unfinished_work(&clients) + &rejected_note(&admin, &args.local, &clients)?
     } else {
         String::new()
     };
@@ -74,7 +74,7 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
 fn legend(clients: &[Client]) -> String {
     let has_other_queue = |client: &Client| {
         let has_shared_backlog = client.backlog.is_some_and(|backlog| backlog.shared > 0);
-        let holds_jobs = client.under_way > client.queued();
+        let holds_jobs = client.under_way > client.queued_with_durable();
         has_shared_backlog || holds_jobs
     };
 
@@ -86,6 +86,27 @@ fn legend(clients: &[Client]) -> String {
         out += "QUEUED leaves out the messages of named queues and shared subscriptions.\n";
     }
     out
+}
+
+/// A client's ID, and beside it the `client-id` header of a STOMP client.
+pub(crate) fn label(id: &str, header: Option<&str>) -> String {
+    header.map_or_else(|| id.to_owned(), |header| format!("{id} ({header})"))
+}
+
+/// A line for each STOMP client that holds messages or has an open transaction.
+fn unfinished_work(clients: &[Client]) -> String {
+    let is_busy = |client: &&Client| {
+        client.protocol.as_deref() == Some("STOMP") && client.under_way + client.transactions > 0
+    };
+    let line = |client: &Client| {
+        let name = plain(&label(&client.client, client.stomp_client_id.as_deref()), NAME_BYTES_MAX);
+        let open = match client.transactions {
+            0 => String::new(),
+            count => format!(", {}", counted(count, "open transaction", "open transactions")),
+        };
+        format!("{name}: {} in flight{open}.\n", grouped(client.under_way))
+    };
+    clients.iter().filter(is_busy).map(line).collect()
 }
 
 fn is_lost(client: &Client) -> bool {
@@ -170,12 +191,12 @@ fn row(client: &Client, now: u64) -> [String; 7] {
         Some(seconds) => format!("{} ago", span(seconds)),
     };
     [
-        text(Some(&client.client)),
+        text(Some(&label(&client.client, client.stomp_client_id.as_deref()))),
         text(client.user.as_deref()),
         text(client.address.as_deref()),
         text(Some(protocol.as_str()).filter(|protocol| !protocol.is_empty())),
         state.to_owned(),
-        grouped(client.queued()),
+        grouped(client.queued_with_durable()),
         last_seen,
     ]
 }

@@ -147,7 +147,9 @@ fn age(millis: Option<u64>) -> Cell {
 
 fn device(client: &Client, now: u64) -> Row {
     let name = match client.protocol.as_deref() {
-        Some("STOMP") => format!("{} (STOMP)", client.client),
+        Some("STOMP") => {
+            format!("{} ({})", client.client, client.stomp_client_id.as_deref().unwrap_or("STOMP"))
+        }
         _ => client.client.clone(),
     };
     let from = match (&client.address, client.connected) {
@@ -166,7 +168,7 @@ fn device(client: &Client, now: u64) -> Row {
             rate(client.per_s),
             rate(client.bytes_per_s),
             rate(client.gets_per_s),
-            Cell::count(client.queued()),
+            Cell::count(client.queued_with_durable()),
             ago(last),
         ],
         remark: None,

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use tidegate_admin::report::refused::Refused;
 use tidegate_admin::request::clients::{
     Client, ClientBacklog, ClientDetails, ClientEnvelope, ClientListQuery, ClientRequest, ClientResponse,
-    ClientStates, Connection, SentTo, Sort, Subscription, UserNames, WillView,
+    ClientStates, Connection, SentTo, Sort, UserNames, WillView,
 };
 use tidegate_admin::request::paging::{Page, Window, page};
 use tidegate_admin::request::{Reply, RequestError};
@@ -22,6 +22,7 @@ use tidegate_net::hub::{ClientRecord, Hub, PastConnection, WaitsFor};
 use tidegate_net::origin::{Origin, PeerAddress};
 use tidegate_settings::Listener;
 
+use super::holdings::{self, durable_sessions, stomp_client_id};
 use crate::reactor::Reactor;
 
 /// The most clients that the details of a user or an address list.
@@ -51,6 +52,12 @@ impl<'a> KnownClient<'a> {
         (known.session.is_some() || known.record.is_some()).then_some(known)
     }
 
+    /// The first connected STOMP client whose `client-id` header is `header`.
+    fn with_header(hub: &'a Hub, header: &str, names: UserNames) -> Option<Self> {
+        let is_meant = |known: &Self| stomp_client_id(hub, known.conn()) == Some(header);
+        Self::all(hub, false, names).filter(is_meant).find(|known| hub.broker().is_client(known.name))
+    }
+
     /// All clients with a session. With `recent`, also those whose session has ended, unless their ID was
     /// assigned.
     fn all(hub: &'a Hub, recent: bool, names: UserNames) -> impl Iterator<Item = Self> {
@@ -68,7 +75,7 @@ impl<'a> KnownClient<'a> {
 
     fn address(&self, hub: &Hub) -> Option<String> {
         match self.conn() {
-            Some(conn) => address(hub.slots().origin(conn)?),
+            Some(conn) => address(hub.slots().origin(hub.slots().carrier(conn))?),
             None => Some(self.record?.address()?.to_string()),
         }
     }
@@ -256,7 +263,10 @@ fn clients<'a>(
         let offline_millis = || now.wall.millis_since(known.disconnected().unwrap_or(Wall(0)));
         match query.sort {
             Sort::Waiting => u64::MAX - known.session.as_ref().map_or(0, |session| session.queued_bytes),
-            Sort::Messages => u64::MAX - known.session.as_ref().map_or(0, |session| session.queued),
+            Sort::Messages => {
+                let sessions = known.session.into_iter().chain(durable_sessions(hub, known.conn()));
+                u64::MAX - sessions.map(|session| session.queued).sum::<u64>()
+            }
             // A thousandth of a message is enough to tell two apart.
             Sort::PerS => u64::MAX - (sent.unwrap_or_default().per_s * 1000.0) as u64,
             Sort::Last => sent.map_or_else(offline_millis, |sent| sent.silent_millis(now)),
@@ -293,7 +303,9 @@ fn matches(hub: &Hub, query: &ClientListQuery, known: &KnownClient<'_>) -> bool 
     if !passes_filters {
         return false;
     }
-    query.find.is_empty() || query.means(&[Some(known.name), known.user, known.address(hub).as_deref()])
+    let header = || stomp_client_id(hub, known.conn());
+    query.find.is_empty()
+        || query.means(&[Some(known.name), header(), known.user, known.address(hub).as_deref()])
 }
 
 fn listed(hub: &Hub, listeners: &[Listener], page: &Page<'_>, names: UserNames, now: Now) -> Vec<Client> {
@@ -320,11 +332,16 @@ fn client(hub: &Hub, listeners: &[Listener], known: &KnownClient<'_>, now: Now) 
     let connection = session.conn.and_then(|conn| hub.slots().details(conn));
     let listener = connection.as_ref().and_then(|connection| listeners.get(usize::from(connection.listener)));
     let sent = session.conn.and_then(|conn| hub.slots().rates_of(conn)).unwrap_or_default();
+    let durable: Vec<_> = durable_sessions(hub, session.conn).collect();
+    let all_sessions = || durable.iter().chain([session]);
+    let durable_backlogs = durable.iter().filter_map(|one| hub.broker().session_backlog(one.client_id));
+    let queued_durable = durable_backlogs.map(|backlog| backlog.own).sum();
     Client {
+        stomp_client_id: stomp_client_id(hub, session.conn).map(str::to_owned),
         connected: session.conn.is_some(),
         protocol: session
             .conn
-            .and_then(|conn| hub.slots().protocol(conn))
+            .and_then(|conn| hub.slots().protocol(hub.slots().carrier(conn)))
             .map(|protocol| protocol.to_string()),
         link: session.internal,
         kept: session.durable,
@@ -336,8 +353,9 @@ fn client(hub: &Hub, listeners: &[Listener], known: &KnownClient<'_>, now: Now) 
         waiting: session.queued,
         waiting_bytes: session.queued_bytes,
         oldest_ms: session.waiting_since.map(|since| hub.broker().calendar().age_millis(since, now.wall)),
-        under_way: session.inflight.into(),
-        subscriptions: session.subscriptions as u64,
+        under_way: all_sessions().map(|one| u64::from(one.inflight)).sum(),
+        subscriptions: all_sessions().map(|one| one.subscriptions as u64).sum(),
+        transactions: hub.broker().open_transactions_of(known.name).count() as u64,
         per_s: sent.per_s.into(),
         bytes_per_s: sent.bytes_per_s.into(),
         gets_per_s: sent.delivered_per_s.into(),
@@ -349,7 +367,7 @@ fn client(hub: &Hub, listeners: &[Listener], known: &KnownClient<'_>, now: Now) 
             .as_ref()
             .map(|connection| hub.broker().calendar().date(connection.since).0),
         protocol_version: connection.map(|connection| connection.version),
-        backlog: hub.broker().session_backlog(known.name).map(backlog),
+        backlog: hub.broker().session_backlog(known.name).map(|own| backlog(own, queued_durable)),
         waits_for: session.conn.and_then(|conn| hub.waits_for(conn)).map(|wait| wait_code(wait).to_owned()),
         ..remembered
     }
@@ -364,9 +382,9 @@ fn wait_code(wait: WaitsFor) -> &'static str {
     }
 }
 
-fn backlog(backlog: SessionBacklog) -> ClientBacklog {
+fn backlog(backlog: SessionBacklog, durable: u64) -> ClientBacklog {
     let SessionBacklog { own, own_bytes, shared, ends_with_session, expired } = backlog;
-    ClientBacklog { own, own_bytes, shared, ends_with_session, expired }
+    ClientBacklog { own, own_bytes, shared, durable, ends_with_session, expired }
 }
 
 /// The IP address of a connection; `None` for a Unix socket.
@@ -379,7 +397,8 @@ pub fn address(origin: &Origin) -> Option<String> {
 
 fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now: Now) -> ClientDetails {
     let broker = hub.broker();
-    let known = KnownClient::find(hub, name, names);
+    let known = KnownClient::find(hub, name, names).or_else(|| KnownClient::with_header(hub, name, names));
+    let id = known.as_ref().map_or(name, |known| known.name);
     let record = known.as_ref().and_then(|known| known.record);
     let has_session = known.as_ref().is_some_and(|known| known.session.is_some());
     let address = name.parse::<IpAddr>().ok().map(|address| address.to_canonical());
@@ -388,14 +407,13 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now:
     let refused = refused(hub, names, |entry| {
         let is_of_user = !name.is_empty() && *entry.user == *name;
         let is_from_address = address.is_some() && entry.address == address;
-        let is_of_assigned =
-            Broker::is_assigned(name) && record.is_some_and(|record| may_be_of(record, entry));
+        let is_of_assigned = Broker::is_assigned(id) && record.is_some_and(|record| may_be_of(record, entry));
         entry.client == shown || is_of_user || is_from_address || is_of_assigned
     });
     let own = refused.iter().filter(|refused| *refused.client == *shown || refused.user == name);
     let tried = || own.map(|refused| &*refused.user).find(|user| !user.is_empty());
     let user = known.as_ref().map_or_else(tried, |known| known.user);
-    let mut rules = broker.rules_about(name, user);
+    let mut rules = broker.rules_about(id, user);
     if !has_session && record.is_some_and(ClientRecord::has_token_rules) {
         rules.get_or_insert_default().0.insert(0, TOKEN_RULES.to_owned());
     }
@@ -416,10 +434,7 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now:
         })
         .unzip();
 
-    let subscriptions = broker
-        .subscriptions_of(name)
-        .map(|(filter, qos)| Subscription { filter: filter.to_owned(), qos: qos as u8 });
-    let topics = broker.observer().topics_of(name).into_iter();
+    let topics = broker.observer().topics_of(id).into_iter();
     let topics = topics.map(|sent| SentTo {
         topic: sent.topic.into(),
         count: sent.count.into(),
@@ -448,7 +463,8 @@ fn details(hub: &Hub, listeners: &[Listener], name: &str, names: UserNames, now:
             .flat_map(|page| listed(hub, listeners, page, names, now))
             .collect(),
         address_clients_total: at_address.as_ref().map_or(0, |page| page.total),
-        subscriptions: subscriptions.collect(),
+        subscriptions: holdings::subscriptions(hub, id),
+        transactions: holdings::transactions(hub, id),
         allowed_by_default: rules.as_ref().is_none_or(|(_, default)| *default),
         rules: rules.map(|(rules, _)| rules),
         refused,

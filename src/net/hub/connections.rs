@@ -122,6 +122,17 @@ impl Connections {
         Some(ConnectionDetails { version, keep_alive_millis, listener, since: slot.logged_in })
     }
 
+    /// The `client-id` header of a STOMP connection. A branch has that of its connection.
+    pub fn stomp_client_id(&self, id: ConnId) -> Option<&str> {
+        self.get(self.carrier(id))?.peer.as_stomp()?.client_id_header()
+    }
+
+    /// The branches of a STOMP connection: one for each durable subscription that it has open.
+    pub fn branches(&self, id: ConnId) -> impl Iterator<Item = ConnId> {
+        let adapter = self.get(id).and_then(|slot| slot.peer.as_stomp());
+        adapter.into_iter().flat_map(|adapter| adapter.branch_ids())
+    }
+
     /// Whether the connection's last command is held, or the connection is paused.
     pub fn is_held(&self, id: ConnId) -> bool {
         self.get(id).is_some_and(|slot| slot.held)
@@ -198,7 +209,7 @@ impl Connections {
     }
 
     /// The connection that carries `id`: the parent of a branch, else `id` itself.
-    pub(super) fn carrier(&self, id: ConnId) -> ConnId {
+    pub fn carrier(&self, id: ConnId) -> ConnId {
         self.get(id).and_then(|slot| slot.peer.parent()).map_or(id, |(parent, _)| parent)
     }
 

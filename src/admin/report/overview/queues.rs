@@ -34,18 +34,25 @@ pub struct QueueView {
     pub paused: bool,
     /// Who takes from the queue, and what has passed through it. Set only where queues are merged by owner.
     pub activity: Option<QueueActivity>,
-    /// The clients that hold the most of its messages in flight; at most 8. Set only for a named queue or shared
-    /// subscription that is asked for with `merged` and `name`.
+    /// The clients that take from it, first those that hold the most of its messages in flight; at most 50. Set
+    /// only for a named queue, shared subscription or open durable subscription that is asked for with `merged`
+    /// and `name`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub holders: Vec<QueueHolder>,
+    /// The number of clients that `holders` leaves out.
+    pub holders_omitted: u64,
 }
 
-/// A client that holds messages of a queue.
+/// A client that takes from a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueHolder {
     /// Client identifier.
     pub client: String,
+    /// The `client-id` header of a STOMP client.
+    pub stomp_client_id: Option<String>,
+    /// Whether the client is connected.
+    pub connected: bool,
     /// Messages of the queue that were sent to the client, and are not acknowledged yet.
     pub in_flight: u64,
 }
@@ -111,6 +118,29 @@ pub struct QueuedSum {
     pub bytes: u64,
 }
 
+/// The prepared transactions, which hold their messages until somebody decides them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PreparedView {
+    /// The number of all prepared transactions.
+    pub total: u64,
+    /// The oldest ones, the oldest first; at most 8.
+    pub oldest: Vec<TransactionLine>,
+}
+
+/// A prepared transaction.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TransactionLine {
+    /// The transaction's identifier.
+    pub xid: String,
+    /// When the transaction was prepared, in milliseconds since 1970.
+    pub since: u64,
+    /// Messages that a commit will publish.
+    pub publishes: u64,
+    /// Deliveries that a commit will settle.
+    pub settles: u64,
+}
+
 impl QueueView {
     /// A view without rates. `is_dead` tells whether a named queue is a dead-letter queue.
     pub fn without_rates(queue: &QueueStatus, is_dead: impl Fn(&str) -> bool) -> Self {
@@ -130,6 +160,7 @@ impl QueueView {
             paused: queue.paused,
             activity: None,
             holders: Vec::new(),
+            holders_omitted: 0,
         }
     }
 

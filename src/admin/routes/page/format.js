@@ -73,6 +73,10 @@ export const sentence = (text) => capitalized(text).replace(/[^.?]$/, '$&.');
 /** A queue's name without the prefix that tells its kind. @param {string} name */
 export const queueLabel = (name) => name.replace(/^\$(bridge|client|share)\//, '');
 
+/** What a commit does. @param {import('./types.js').Transaction} transaction */
+export const transactionText = ({ publishes, settles }) =>
+  `Publishes ${counted(publishes, 'message')}, acknowledges ${number(settles)}`;
+
 /** @param {{ bytes: number, text?: string | null, hex?: string }} message */
 export function payload({ bytes, text, hex }) {
   if (text == null) return `${size(bytes)} of binary data${hex ? `: ${shortened(hex, 80)}` : ''}`;

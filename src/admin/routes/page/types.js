@@ -18,10 +18,13 @@
  * @property {LinkView[]} links
  * @property {QueueView[]} queues
  * @property {number} queues_total
+ * @property {{ total: number, oldest: (Transaction & { xid: string, since: number })[] }} prepared
  * @property {{ client: string, per_s: number }[]} top
  * @property {UnpackStatus | null} [unpack]
  * @property {History} [history]
  */
+
+/** @typedef {{ publishes: number, settles: number }} Transaction */
 
 /** @typedef {{ text: string, command: string | null, place: 'gateway' | 'elsewhere' | null }} RemedyStep */
 
@@ -173,7 +176,10 @@
  * @property {number} delayed
  * @property {boolean} paused
  * @property {{ in_flight: number, connected: number, offline: number, is_forwarded: boolean } | null} activity
+ * @property {Holder[]} [holders]
+ * @property {number} holders_omitted
  */
+/** @typedef {{ client: string, stomp_client_id: string | null, connected: boolean, in_flight: number }} Holder */
 /** @typedef {{ queues: QueueView[], total: number, empty: number }} QueueList */
 
 /** @typedef {{ queues: number, messages: number }} QueuedSum */
@@ -209,6 +215,7 @@
 /**
  * @typedef {object} Client
  * @property {string} client
+ * @property {string | null} stomp_client_id
  * @property {boolean} connected
  * @property {boolean} link
  * @property {string | null} address
@@ -232,7 +239,7 @@
  * @property {number} gets_per_s
  * @property {number | null} last_ms
  * @property {number[]} publish_qos
- * @property {{ own: number, own_bytes: number, shared: number, ends_with_session: number } | null} backlog
+ * @property {{ own: number, own_bytes: number, shared: number, durable: number, ends_with_session: number } | null} backlog
  */
 /** @typedef {{ name: string, overdue_ms: number, within_ms: number, filter: string | null }} OverdueDevice */
 /** @typedef {{ count: number, devices: OverdueDevice[] }} Overdue */
@@ -245,12 +252,20 @@
  * @property {Connection[]} connections
  * @property {number} user_clients_total
  * @property {Client[]} user_clients
- * @property {{ filter: string, qos: number }[]} subscriptions
+ * @property {Subscription[]} subscriptions
+ * @property {Transaction[]} transactions
  * @property {{ topic: string, count: number, last: number, qos: number }[]} topics
  * @property {string[] | null} rules
  * @property {boolean} allowed_by_default
  * @property {Refused[]} refused
  * @property {{ topic: string, qos: number, retain: boolean, delay_s: number, bytes: number } | null} will
+ */
+
+/**
+ * @typedef {object} Subscription
+ * @property {string} filter
+ * @property {number} qos
+ * @property {{ name: string, kind: QueueView['kind'], in_flight: number } | null} queue
  */
 
 /**

@@ -11,6 +11,7 @@ use tidegate_model::text::table::fitted;
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{counted, span};
 
+use crate::remote::clients;
 use crate::remote::decode;
 use crate::remote::via_upstream::AdminClient;
 
@@ -186,6 +187,18 @@ pub(crate) fn details(queue: &QueueView) -> String {
         out += "  paused     until a delay ends: delayed messages fill its share of memory\n";
     }
     out += &format!("  {:<11}{consumers}\n", if has_one_owner { "state" } else { "taken by" });
+    for holder in &queue.holders {
+        let name = plain(&clients::label(&holder.client, holder.stomp_client_id.as_deref()), usize::MAX);
+        let state = if holder.connected {
+            format!("{} in flight", grouped(holder.in_flight))
+        } else {
+            "offline".into()
+        };
+        out += &format!("  consumer   {name}: {state}\n");
+    }
+    if queue.holders_omitted > 0 {
+        out += &format!("  consumer   and {} more\n", grouped(queue.holders_omitted));
+    }
 
     // The ledger of a bridge has the other outcomes, which its queues cannot know.
     if queue.queue_kind() == QueueKind::Bridge {

@@ -54,6 +54,7 @@ pub(super) fn blocks(overview: &Overview, named: usize) -> Vec<Block> {
     blocks.extend([
         clients(overview),
         queues(overview, named),
+        prepared(overview),
         losses(overview),
         disk(overview),
         memory(overview),
@@ -122,6 +123,14 @@ fn rejected(clients: &ClientsView) -> String {
     ];
     let present = kinds.into_iter().filter(|(count, ..)| *count > 0);
     present.map(|(count, one, many, why)| counted(count, one, many) + why).collect::<Vec<_>>().join(", ")
+}
+
+fn prepared(overview: &Overview) -> Block {
+    let line = overview.prepared.oldest.first().map(|oldest| {
+        let count = counted(overview.prepared.total, "transaction", "transactions");
+        format!("{count}, the oldest for {}", span(overview.now.saturating_sub(oldest.since) / 1000))
+    });
+    Block::new("prepared", Vec::from_iter(line))
 }
 
 /// The local queues that hold messages: the headline's, and then the longest.

@@ -1,7 +1,7 @@
 //! Bridges and queues, with the figures and the problems that `status` and `queue list` show.
 
 use tidegate_admin::Overview;
-use tidegate_admin::report::overview::{BridgeView, LinkView, Problem, QueueKind, QueueView};
+use tidegate_admin::report::overview::{BridgeView, LinkView, Problem, QueueHolder, QueueKind, QueueView};
 use tidegate_admin::report::table::bytes;
 use tidegate_model::SharedSort;
 use tidegate_model::link::queue_names::BridgeQueues;
@@ -11,10 +11,14 @@ use tidegate_model::text::{cause, counted, name, span};
 
 use super::{expired, shown};
 use crate::advice::Advice;
+use crate::remote::clients;
 use crate::remote::decode;
 use crate::remote::queue::list::{called, consumers_in_words};
 use crate::remote::via_upstream::AdminClient;
 use crate::text::wrapped;
+
+/// The most consumers that a sentence names. `queue show` has more.
+const HOLDERS_NAMED_MAX: usize = 8;
 
 /// A paragraph for each bridge and queue that is called `wanted`. That of a session belongs to its client,
 /// and has one here only for the messages that it has rejected.
@@ -112,17 +116,21 @@ fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
     format!("{}  All figures:  {show}\n{}", wrapped(&sentences.join(" "), 0), problems(about_it, advice))
 }
 
-/// `Of these, worker-1 holds 10, worker-2 holds 1.`
+/// `Of these, worker-1 holds 10, worker-2 holds 1.`, or only the names if none holds a message.
 fn holders(queue: &QueueView) -> Option<String> {
-    if queue.holders.is_empty() {
-        return None;
+    let named = || queue.holders.iter().take(HOLDERS_NAMED_MAX);
+    let name =
+        |holder: &QueueHolder| shown(&clients::label(&holder.client, holder.stomp_client_id.as_deref()));
+    let listed: u64 = named().map(|holder| holder.in_flight).sum();
+    if listed == 0 {
+        let mut names: Vec<String> = named().map(|holder| name(holder).into()).collect();
+        let others = (queue.holders.len() - names.len()) as u64 + queue.holders_omitted;
+        names.extend((others > 0).then(|| format!("{} more", grouped(others))));
+        return (!names.is_empty()).then(|| format!("Its consumers: {}.", names.join(", ")));
     }
-    let named = queue.holders.iter();
-    let mut parts: Vec<String> = named
-        .map(|holder| format!("{} holds {}", shown(&holder.client), grouped(holder.in_flight)))
-        .collect();
 
-    let listed: u64 = queue.holders.iter().map(|holder| holder.in_flight).sum();
+    let mut parts: Vec<String> =
+        named().map(|holder| format!("{} holds {}", name(holder), grouped(holder.in_flight))).collect();
     let others = queue.activity?.in_flight.saturating_sub(listed);
     if others > 0 {
         parts.push(format!("others hold {}", grouped(others)));

@@ -1,10 +1,15 @@
 //! One client: its state, its backlog, and what it publishes, subscribes to and may do.
 
 use tidegate_admin::report::table::bytes;
-use tidegate_admin::request::clients::{Client, ClientDetails, Connection, SentTo};
+use tidegate_admin::request::clients::{
+    Client, ClientDetails, Connection, OpenTransaction, SentTo, Subscription,
+};
+use tidegate_model::refusals::text::grouped;
+use tidegate_model::status::QueueKind;
 use tidegate_model::text::{duration, instant, messages};
 
 use super::{expired, shown};
+use crate::remote::clients::label;
 use crate::text::{counted, wrapped};
 
 /// The most topics, filters or rules that are shown.
@@ -20,10 +25,12 @@ pub(super) fn describe(name: &str, known: &ClientDetails, now: u64) -> Option<St
         return None;
     }
 
-    let mut out = state(&shown(name), known, now);
+    let full_name =
+        known.client.as_ref().map(|client| label(&client.client, client.stomp_client_id.as_deref()));
+    let mut out = state(&shown(full_name.as_deref().unwrap_or(name)), known, now);
     out += &rows("publishes", known.topics.iter().map(|sent| published(sent, now)));
-    let subscriptions = known.subscriptions.iter();
-    out += &rows("subscribes", subscriptions.map(|one| format!("{} (QoS {})", one.filter, one.qos)));
+    out += &rows("subscribes", known.subscriptions.iter().map(subscription));
+    out += &rows("transaction", known.transactions.iter().map(transaction));
     // Without a login it is not known which rules apply.
     if is_client(known) {
         out += &rules(known);
@@ -118,6 +125,10 @@ fn backlog(client: &Client) -> String {
         let queued = counted(shared, "message is", "messages are");
         sentences.push(format!("{queued} queued in its shared subscriptions."));
     }
+    if let Some(durable @ 1..) = client.backlog.map(|backlog| backlog.durable) {
+        let queued = counted(durable, "message is", "messages are");
+        sentences.push(format!("{queued} queued in its durable subscriptions."));
+    }
     if client.under_way > 0 {
         let held = messages(client.under_way);
         sentences.push(match client.connected {
@@ -131,6 +142,24 @@ fn backlog(client: &Client) -> String {
     }
     sentences.extend(client.backlog.and_then(|backlog| expired(backlog.expired)));
     sentences.join(" ")
+}
+
+fn subscription(one: &Subscription) -> String {
+    let Subscription { filter, qos, queue } = one;
+    let Some(queue) = queue else { return format!("{filter} (QoS {qos})") };
+    let source = match queue.kind {
+        QueueKind::Session => format!("durable, {}", QueueKind::parse(&queue.name).1),
+        QueueKind::Shared => format!("QoS {qos}"),
+        kind => kind.name().to_owned(),
+    };
+    match queue.in_flight {
+        0 => format!("{filter} ({source})"),
+        held => format!("{filter} ({source}), {} in flight", grouped(held)),
+    }
+}
+
+fn transaction(open: &OpenTransaction) -> String {
+    format!("open: publishes {}, acknowledges {}", messages(open.publishes), grouped(open.settles))
 }
 
 /// The count is a lower bound, because the messages of a fast client are only sampled.

@@ -6,7 +6,7 @@ mod snapshot;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use tidegate_admin::report::overview::ConfigLines;
+use tidegate_admin::report::overview::{ConfigLines, PreparedView, QUEUES_SHOWN_MAX};
 use tidegate_admin::request::queues::{
     Imported, Peeked, QueueAction, QueueLine, QueueRequest, QueueResponse, TransactionLine,
 };
@@ -187,6 +187,15 @@ fn queues(broker: &Broker) -> Vec<QueueLine> {
         .collect();
     lines.shared_sort_by(|a, b| natural_order(&a.name, &b.name));
     lines
+}
+
+/// The prepared transactions for the overview.
+pub(super) fn prepared(broker: &Broker) -> PreparedView {
+    let mut oldest = transactions(broker);
+    let total = oldest.len() as u64;
+    oldest.shared_sort_by_key(|line| line.since);
+    oldest.truncate(QUEUES_SHOWN_MAX);
+    PreparedView { total, oldest }
 }
 
 fn transactions(broker: &Broker) -> Vec<TransactionLine> {

@@ -3,18 +3,19 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use tidegate_admin::report::overview::{
-    QUEUES_SHOWN_MAX, QueueActivity, QueueHolder, QueueKind, QueueView, QueuedView,
-};
+use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueActivity, QueueKind, QueueView, QueuedView};
 use tidegate_admin::request::paging::{Window, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
 use tidegate_broker::{Backlog, Broker, QueueSummary};
 use tidegate_model::link::queue_names::BridgeQueues;
 use tidegate_model::status::{QueueStatus, QueueTotals, dropped_when_full};
 use tidegate_model::{SharedSort, Wall, natural_order};
+use tidegate_net::hub::Hub;
+
+use crate::requests::holdings::holders;
 
 /// The most holders that the view of a queue names.
-const HOLDERS_LISTED_MAX: usize = 8;
+const HOLDERS_LISTED_MAX: usize = 50;
 
 pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueTotals) {
     let mut largest = LargestQueues::new(most);
@@ -108,20 +109,9 @@ fn merged_view(
     QueueView { activity: Some(activity), ..view }
 }
 
-/// The clients that hold the most messages of a named queue or shared subscription.
-fn holders(broker: &Broker, queue: &QueueSummary<'_>) -> Vec<QueueHolder> {
-    if !matches!(queue.kind, QueueKind::Named | QueueKind::Shared) {
-        return Vec::new();
-    }
-    let mut all: Vec<_> = broker.holders_of(queue.name).collect();
-    all.shared_sort_by(|one, other| other.1.cmp(&one.1).then_with(|| natural_order(one.0, other.0)));
-
-    let listed = all.into_iter().take(HOLDERS_LISTED_MAX);
-    listed.map(|(client, in_flight)| QueueHolder { client: client.to_owned(), in_flight }).collect()
-}
-
 /// The queues that were asked for. `None`: the page's cursor names no queue, so its place is unknown.
-pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Option<SelectedQueues> {
+pub(super) fn select(hub: &Hub, which: &QueueSelection, wall: Wall) -> Option<SelectedQueues> {
+    let broker = hub.broker();
     let view = |queue: &QueueSummary<'_>| {
         QueueView::without_rates(&queue.status(broker.calendar(), wall), |_| false)
     };
@@ -138,8 +128,11 @@ pub(super) fn select(broker: &Broker, which: &QueueSelection, wall: Wall) -> Opt
         QueueSelection::Page(query) if query.merged => {
             let view = |backlog: &Backlog<'_>| {
                 // Finding the holders visits every session, so a list of all queues has none.
-                let holders = if query.name.is_some() { holders(broker, &backlog.queue) } else { Vec::new() };
-                QueueView { holders, ..merged_view(backlog, broker, |_| false, wall) }
+                let mut holders =
+                    if query.name.is_some() { holders(hub, &backlog.queue) } else { Vec::new() };
+                let holders_omitted = holders.len().saturating_sub(HOLDERS_LISTED_MAX) as u64;
+                holders.truncate(HOLDERS_LISTED_MAX);
+                QueueView { holders, holders_omitted, ..merged_view(backlog, broker, |_| false, wall) }
             };
             list(broker, || broker.backlogs().map(|backlog| (backlog.queue, backlog)), view, query)
         }

@@ -3,15 +3,15 @@
 import { get, send } from '../api.js';
 import { confirm } from '../confirm.js';
 import { h } from '../dom.js';
-import { ago, capitalized, counted, duration, number, rate, size, timestamp } from '../format.js';
+import { ago, capitalized, counted, duration, number, queueLabel, rate, size, timestamp, transactionText } from '../format.js';
 import { table } from '../list.js';
 import { link } from '../route.js';
 import { isOperator } from '../state.js';
 import { actions, button, columns, foldedList, note, pill, properties, section, topicText } from '../widgets.js';
 import { aclCheck } from './acl.js';
-import { isLoss, offlinePill, overdueDevices, protocolOf, rejections } from './devices.js';
+import { clientLink, isLoss, offlinePill, overdueDevices, protocolOf, rejections } from './devices.js';
 
-/** @import { Client, ClientDetails, Connection, Overdue } from '../types.js' */
+/** @import { Client, ClientDetails, Connection, Overdue, Subscription } from '../types.js' */
 
 /** @param {string} name */
 const pathOf = (name) => `clients/${encodeURIComponent(name)}`;
@@ -25,13 +25,14 @@ export async function loadDevice({ name }) {
   const isKnown = Boolean(client || last);
   return () => [
     section('head', '',
-      h('h1', {}, name, ' ', client?.connected ? pill('connected', 'good') : isKnown && offlinePill(last?.reason)),
+      h('h1', {}, client?.client ?? name, client?.stomp_client_id && ` (${client.stomp_client_id})`, ' ',
+        client?.connected ? pill('connected', 'good') : isKnown && offlinePill(last?.reason)),
       last?.disconnected != null
         ? note(`Offline for ${duration(now - last.disconnected)}: ${last.text}.`,
           isLoss(last.reason) && ' Check its power and network.')
         : !client && note(withoutSession(details)),
       client && !client.link && isOperator() && actions(
-        client.connected && h('a', { class: 'button', href: `#messages?${new URLSearchParams({ client: name })}` }, 'Watch'),
+        client.connected && h('a', { class: 'button', href: `#messages?${new URLSearchParams({ client: client.client })}` }, 'Watch'),
         client.connected
           ? button('Disconnect…', () => disconnect(client, details))
           : button('Delete session…', () => deleteSession(client, details)))),
@@ -40,7 +41,8 @@ export async function loadDevice({ name }) {
     userClients(name, details),
     client
       ? columns(
-        [connection(client, now), connections(details, now), session(client, details, now), subscriptions(details)],
+        [connection(client, now), connections(details, now), session(client, details, now), subscriptions(details),
+          transactions(details)],
         [traffic(client), topics(details, now), acl(details), !client.link && details.rules && aclCheck(client)])
       : last
         ? columns([connections(details, now)], [lastLogin(details, last), topics(details, now), acl(details)])
@@ -67,7 +69,7 @@ const userLink = (user) => (user ? h('a', { href: devicesOf(user), title: 'All c
 const userClients = (name, { user_clients: some, user_clients_total: total }) => total > 0
   && section('user', 'Clients with this user',
     h('ul', {}, some.map((one) => h('li', {},
-      h('div', {}, h('a', { href: link('device', one.client) }, one.client)),
+      h('div', {}, clientLink(one)),
       one.connected ? pill('connected', 'good') : offlinePill(one.disconnect_reason)))),
     total > some.length && actions(h('a', { class: 'button', href: devicesOf(name) }, `All ${number(total)}`)));
 
@@ -151,17 +153,29 @@ function session(client, { will }, now) {
       ? [h('a', { href: link('queue', queue) }, counted(backlog.own, 'message')), ` (${size(backlog.own_bytes)})${oldest}`]
       : '0'],
     backlog && backlog.shared > 0 && ['Queued in its shared subscriptions', counted(backlog.shared, 'message')],
+    backlog && backlog.durable > 0 && ['Queued in its durable subscriptions', counted(backlog.durable, 'message')],
     ['In flight', number(client.connected ? client.under_way : 0)],
     ['Will', will ? [topicText(will.topic), h('small', {}, options)] : 'None'],
   ]));
 }
 
 /** @param {ClientDetails} details */
-function subscriptions({ subscriptions: all }) {
-  const rows = all.map(({ filter, qos }) =>
-    h('li', {}, h('div', {}, topicText(filter)), h('span', { class: 'soft' }, `QoS ${qos}`)));
-  return section('subscriptions', 'Subscriptions', all.length ? foldedList(rows, 10) : note('None.'));
+const subscriptions = ({ subscriptions: all }) =>
+  section('subscriptions', 'Subscriptions', all.length ? foldedList(all.map(subscriptionRow), 10) : note('None.'));
+
+/** @param {Subscription} subscription */
+function subscriptionRow({ filter, qos, queue }) {
+  if (!queue) return h('li', {}, h('div', {}, topicText(filter)), h('span', { class: 'soft' }, `QoS ${qos}`));
+  const [name, source] = queue.kind === 'queue' ? [queue.name, 'Named queue']
+    : [filter, queue.kind === 'client' ? `Durable subscription ${queueLabel(queue.name)}` : `Shared subscription, QoS ${qos}`];
+  return h('li', {},
+    h('div', {}, h('a', { href: link('queue', queue.name) }, topicText(name)), h('small', {}, source)),
+    h('span', { class: 'soft' }, `${number(queue.in_flight)} in flight`));
 }
+
+/** @param {ClientDetails} details */
+const transactions = ({ transactions: all }) => all.length > 0 && section('transactions', counted(all.length, 'open transaction'),
+  foldedList(all.map((one) => h('li', {}, transactionText(one))), 10));
 
 /** @param {Client} client */
 const traffic = (client) => section('traffic', 'Traffic',

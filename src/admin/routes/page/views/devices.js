@@ -8,7 +8,7 @@ import { link } from '../route.js';
 import { isOperator } from '../state.js';
 import { foldedList, note, pill, remedySteps, section, toggle } from '../widgets.js';
 
-/** @import { Client, ClientList, Overdue, OverdueDevice, Refused } from '../types.js' */
+/** @import { Client, ClientList, Holder, Overdue, OverdueDevice, Refused } from '../types.js' */
 
 const STATES = [['', 'Any state'], ['true', 'Connected'], ['false', 'Offline']];
 const QOS_LEVELS = [['', 'Any QoS'], ...['0', '1', '2'].map((qos) => [qos, `Sends QoS ${qos}`])];
@@ -58,6 +58,10 @@ export function overdueDevices(overdue) {
 /** @param {Client} client */
 export const protocolOf = ({ protocol, protocol_version: version }) => [protocol, version].filter(Boolean).join(' ');
 
+/** A client's ID, and beside it the `client-id` header of a STOMP client. @param {Client | Holder} client */
+export const clientLink = ({ client, stomp_client_id: header }) =>
+  h('a', { href: link('device', client) }, client, header && ` (${header})`);
+
 /** Neither side ended the connection on purpose. @param {string | null | undefined} reason */
 export const isLoss = (reason) => reason === 'connection_lost' || reason === 'keep_alive';
 
@@ -67,13 +71,13 @@ export const offlinePill = (reason) => (isLoss(reason) ? pill('lost', 'warn') : 
 /** @param {number} now @returns {import('../list.js').Column<Client>[]} */
 const deviceColumns = (now) => [
   { title: 'Client ID', sort: 'name', ascending: true, cell: (one) => [
-    h('a', { href: link('device', one.client) }, one.client), ' ', !one.connected && offlinePill(one.disconnect_reason)] },
+    clientLink(one), ' ', !one.connected && offlinePill(one.disconnect_reason)] },
   { title: 'User', style: 'text wrap extra', cell: (one) => one.user ?? '–' },
   { title: 'Address', style: 'text extra', cell: (one) => one.address ?? '–' },
   { title: 'Protocol', style: 'text extra', cell: (one) => `${protocolOf(one) || '–'}${one.tls ? ', TLS' : ''}` },
   { title: 'QoS', style: 'extra', cell: (one) => one.publish_qos.join(', ') || '–' },
   { title: 'Rate', sort: 'per_s', cell: (one) => rate(one.connected ? one.per_s : null) },
-  { title: 'Queued', sort: 'messages', cell: (one) => number(one.backlog?.own ?? 0) },
+  { title: 'Queued', sort: 'messages', cell: (one) => number(one.backlog ? one.backlog.own + one.backlog.durable : 0) },
   { title: 'Idle', sort: 'last', ascending: true, cell: (one) =>
     roughDuration(one.last_ms ?? (one.away_since == null ? null : now - one.away_since)) },
 ];

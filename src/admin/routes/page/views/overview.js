@@ -8,7 +8,7 @@ import { link, setParams } from '../route.js';
 import { onLoginChange, state } from '../state.js';
 import { actions, columns, note, properties, remedySteps, section, toggle } from '../widgets.js';
 import { LINK_PROBLEMS, ledger, linkRow } from './bridge.js';
-import { busyQueueTable } from './queues.js';
+import { busyQueueTable, preparedTransactions } from './queues.js';
 
 /** @import { History, Overview, Problem, UnpackStatus } from '../types.js' */
 
@@ -44,7 +44,7 @@ export async function loadOverview({ params }) {
     columns(
       [!isOffline(overview) && bridges(overview), queues(overview),
         overview.bridges.map((bridge) => ledger(bridge, `Ledger of ${bridge.name} since the start`))],
-      [overview.unpack && unpacking(overview.unpack), senders(overview)]),
+      [preparedTransactions(overview), overview.unpack && unpacking(overview.unpack), senders(overview)]),
   ];
 }
 

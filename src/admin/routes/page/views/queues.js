@@ -2,12 +2,12 @@
 
 import { get } from '../api.js';
 import { h } from '../dom.js';
-import { counted, duration, number, queueLabel, rate, size } from '../format.js';
+import { counted, duration, number, queueLabel, rate, size, transactionText } from '../format.js';
 import { pager, pagingOf, refilter, search, table, toolbar } from '../list.js';
 import { link } from '../route.js';
 import { messageTabs, note, section, toggle } from '../widgets.js';
 
-/** @import { QueueList, QueueView } from '../types.js' */
+/** @import { Overview, QueueList, QueueView } from '../types.js' */
 /** @typedef {import('../list.js').Column<QueueView>} Column */
 
 const KINDS = { queue: 'named queue', dead: 'dead letters', link: 'bridge', client: 'session', share: 'shared subscription' };
@@ -40,14 +40,24 @@ export const busyQueueTable = (queues) => table([
   { title: 'Out', style: 'extra', cell: (queue) => rate(queue.out_per_s) },
 ], queues);
 
+/** @param {Overview} overview */
+export const preparedTransactions = ({ prepared: { total, oldest }, now }) => total > 0
+  && section('prepared', counted(total, 'prepared transaction'),
+    h('ul', {}, oldest.map((one) => h('li', {},
+      h('div', {}, h('b', {}, one.xid), h('small', {}, transactionText(one))),
+      h('span', { class: 'soft' }, `for ${duration(now - one.since)}`)))),
+    note(total > oldest.length && `${number(total - oldest.length)} more are not listed. `,
+      'To list and decide them on the gateway: ', h('code', {}, 'tidegate txn list')));
+
 /** @type {import('../state.js').Loader} */
 export async function loadQueues({ params }) {
   const [paging, find, withEmpty] = [pagingOf(params, 'messages'), params.get('find'), params.has('empty')];
   /** @type {QueueList} */
   const { queues, total, empty } = await get('queues', { ...paging, find, merged: true, empty: withEmpty ? null : false });
   const none = empty ? 'These queues are all empty.' : find ? 'No queue matches.' : 'There are no queues yet.';
-  return () => [
+  return (overview) => [
     messageTabs('queues'),
+    preparedTransactions(overview),
     section('list', `${counted(total, 'queue')}${withEmpty ? '' : ' with messages'}`,
       toolbar(
         search('find-queues', 'Queue name', params),
