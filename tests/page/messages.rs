@@ -81,7 +81,7 @@ fn messages_are_seen_as_they_pass_sent_and_deleted_and_nobody_watches_when_the_p
     click(&mut browser, "Delete…");
     shows(&mut browser, "Current subscribers of plant/mode receive an empty message.");
     click(&mut browser, "Delete");
-    shows(&mut browser, "There are no retained messages.");
+    shows(&mut browser, "No retained message matches.");
     assert_eq!(gateway.run(&["retained", "list"]).output, "");
 
     let mut old = Login::fresh(Version::V5, "zigbee2mqtt").open(gateway.address()).unwrap();

@@ -96,6 +96,9 @@ pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
                 let Some(next) = found.next else { break };
                 after = format!("&after={}", encode_segment(&next));
             }
+            if filter.starts_with(['#', '+']) && Screen::stdout().is_some() && !*json {
+                show("Topics that begin with $ are left out: name their first level, as in '$SYS/#'.\n")?;
+            }
         }
     }
     Ok(ExitCode::SUCCESS)

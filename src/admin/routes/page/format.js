@@ -77,10 +77,11 @@ export const queueLabel = (name) => name.replace(/^\$(bridge|client|share)\//, '
 export const transactionText = ({ publishes, settles }) =>
   `Publishes ${counted(publishes, 'message')}, acknowledges ${number(settles)}`;
 
-/** @param {{ bytes: number, text?: string | null, hex?: string }} message */
+/** The gateway sends only the beginning of a payload. @param {{ bytes: number, text?: string | null, hex?: string }} message */
 export function payload({ bytes, text, hex }) {
   if (text == null) return `${size(bytes)} of binary data${hex ? `: ${shortened(hex, 80)}` : ''}`;
-  return text ? shortened(text, 600) : '(empty)';
+  const shown = new TextEncoder().encode(text).length;
+  return shown < bytes ? `${text}…\n(cut: the first ${number(shown)} of ${number(bytes)} bytes)` : text || '(empty)';
 }
 
 /** The sizes of messages before and after packing. @param {number} before @param {number} after */

@@ -79,7 +79,9 @@ fn message(message: &Peeked, payloads: Payloads) -> String {
         .text
         .as_deref()
         .map_or_else(|| payloads.placeholder().to_owned(), |text| payload(Some(text), None));
-    let mut out = format!("\n{at}  {}  {size}\n  {}\n", whole(&message.topic), whole(&text));
+    let is_cut = message.text.as_ref().is_some_and(|text| (text.len() as u64) < message.payload_bytes);
+    let mark = if is_cut { "…" } else { "" };
+    let mut out = format!("\n{at}  {}  {size}\n  {}{mark}\n", whole(&message.topic), whole(&text));
     for (name, value) in &message.properties {
         let time = if name == DEAD_LETTER_TIME { value.parse().ok() } else { None };
         let _ = writeln!(out, "    {}: {}", whole(name), time.map_or_else(|| whole(value), instant));

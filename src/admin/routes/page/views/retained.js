@@ -26,7 +26,9 @@ export async function loadRetained({ params }) {
         /[#+]/.test(filter) && retained.length > 0 && button('Delete all matching…', () => removeMatching(filter)))),
       retained.length
         ? h('ul', {}, retained.map(row))
-        : note(filter ? 'No retained message matches.' : 'There are no retained messages.'),
+        : note('No retained message matches.'),
+      /^($|[#+])/.test(filter) && note('This filter leaves out topics that begin with $. For those, name the first level, as in ',
+        h('code', {}, '$SYS/#'), '.'),
       cursorPager(params, next)),
   ];
 }
