@@ -69,6 +69,9 @@ pub struct LinkView {
     pub state: String,
     /// When the connection or the outage began, in milliseconds since 1970.
     pub since: u64,
+    /// While the connection is to a standby: since when its own central broker has failed, in milliseconds since
+    /// 1970.
+    pub primary_failed_since: Option<u64>,
     /// The step at which connecting fails: `credentials`, `lookup`, `connect`, `tls`, `login` or `subscribe`.
     pub stage: Option<String>,
     /// Why the bridge is offline.
@@ -89,9 +92,13 @@ impl LinkView {
         self.state == "away"
     }
 
-    /// The state for people: `connected` or `offline`.
+    /// The state for people: `connected`, `on a standby` or `offline`.
     pub fn state_word(&self) -> &'static str {
-        if self.is_offline() { "offline" } else { "connected" }
+        match self.primary_failed_since {
+            _ if self.is_offline() => "offline",
+            Some(_) => "on a standby",
+            None => "connected",
+        }
     }
 }
 

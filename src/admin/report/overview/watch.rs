@@ -344,6 +344,7 @@ impl Watch {
             url: link.address.clone(),
             state: if is_up { "connected" } else { "away" }.to_owned(),
             since: link.connected_since.unwrap_or(now.saturating_sub(known.offline_ms.unwrap_or(0))),
+            primary_failed_since: if is_up { link.home_away_since } else { None },
             stage: if is_up { None } else { link.stage.map(LinkStage::name) },
             error: if is_up {
                 None

@@ -140,6 +140,7 @@
  * @property {number} waiting
  * @property {'connected' | 'away'} state
  * @property {number} since
+ * @property {number | null} primary_failed_since
  * @property {string | null} error
  * @property {number | null} next_try_ms
  */

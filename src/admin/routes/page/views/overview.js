@@ -7,7 +7,7 @@ import { counted, duration, number, packed, rate, shortened, size } from '../for
 import { link, setParams } from '../route.js';
 import { onLoginChange, state } from '../state.js';
 import { actions, columns, note, properties, remedySteps, section, toggle } from '../widgets.js';
-import { LINK_PROBLEMS, ledger, linkRow } from './bridge.js';
+import { LINK_PROBLEMS, isHealthy, ledger, linkRow } from './bridge.js';
 import { busyQueueTable, preparedTransactions } from './queues.js';
 
 /** @import { History, Overview, Problem, UnpackStatus } from '../types.js' */
@@ -38,18 +38,18 @@ export async function loadOverview({ params }) {
   return (overview) => [
     summary(overview),
     // The charts come first while all is well.
-    isOffline(overview) && bridges(overview),
+    hasOutage(overview) && bridges(overview),
     problems(overview),
     charts(overview, history, isMonth),
     columns(
-      [!isOffline(overview) && bridges(overview), queues(overview),
+      [!hasOutage(overview) && bridges(overview), queues(overview),
         overview.bridges.map((bridge) => ledger(bridge, `Ledger of ${bridge.name} since the start`))],
       [preparedTransactions(overview), overview.unpack && unpacking(overview.unpack), senders(overview)]),
   ];
 }
 
 /** @param {Overview} overview */
-const isOffline = ({ links }) => links.some((one) => one.state !== 'connected');
+const hasOutage = ({ links }) => !links.every(isHealthy);
 
 /** Counts, sizes and durations in bold. @param {string} text */
 const emphasized = (text) => text
