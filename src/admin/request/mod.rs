@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tidegate_access::logins::LoginResult;
 use tidegate_access::roles::Operators;
-use tidegate_access::{Denied, Login};
+use tidegate_access::{Denied, Identity, Login};
 use tidegate_model::PublishOutcome;
 use tidegate_model::api::TransactOutcome;
 use tidegate_model::status::Status;
@@ -58,6 +58,8 @@ pub enum Request {
     Login(Login, oneshot::Sender<LoginResult>),
     /// Returns the users, roles and ACL in force.
     Operators(oneshot::Sender<Operators>),
+    /// Returns how the owner of this client's session has logged in. `None`: it has no session.
+    Identity(String, oneshot::Sender<Option<Identity>>),
     /// Reloads the configuration. On an error the old one stays in force.
     Reload(Reply<ReloadReport>),
 }
@@ -82,7 +84,7 @@ pub enum Kind {
     Status,
     /// [`Request::Queue`].
     Queue,
-    /// [`Request::Client`].
+    /// [`Request::Client`] and [`Request::Identity`].
     Client,
     /// [`Request::Message`].
     Message,
@@ -180,7 +182,7 @@ impl Request {
         match self {
             Self::Status(_) => Kind::Status,
             Self::Queue(..) => Kind::Queue,
-            Self::Client(..) => Kind::Client,
+            Self::Client(..) | Self::Identity(..) => Kind::Client,
             Self::Message(_) => Kind::Message,
             Self::Login(..) | Self::Operators(_) => Kind::Login,
             Self::Reload(_) => Kind::Reload,

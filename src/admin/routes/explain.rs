@@ -2,7 +2,7 @@
 //! `tidegate acl explain` says it.
 //!
 //! Without `action` it is about publishing to the topic and reading it, or about subscribing if the topic is
-//! a filter.
+//! a filter. If the client has a session of that user, the listener and the token of that session count too.
 
 use std::sync::Arc;
 
@@ -10,15 +10,17 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Result;
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_access::explain::{AclQuery, explain, unusable_rules};
+use tidegate_access::roles::Role;
 use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_model::BrokerConfig;
 
+use super::no_answer;
 use crate::http::authorize::refuse;
-use crate::request::Requester;
+use crate::request::{Request, Requester};
 
 /// The state of the route: the broker, which has the ACL, and the limits on topics.
 #[derive(Clone, Debug)]
@@ -40,7 +42,11 @@ struct ExplainQuery {
     topic: String,
 }
 
-async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -> Result<Json<Value>> {
+async fn answer(
+    State(rules): State<Rules>,
+    Query(query): Query<ExplainQuery>,
+    role: Option<Extension<Role>>,
+) -> Result<Json<Value>> {
     let is_filter = query.topic.contains(['+', '#']) || query.topic.starts_with("$share/");
     let actions: &[(&str, Action)] = match query.action.as_deref() {
         None if is_filter => &[("subscribe", Action::Subscribe)],
@@ -53,13 +59,19 @@ async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -
             return Err(refuse(StatusCode::BAD_REQUEST, "action", error).into());
         }
     };
-    let file = rules.broker.operators().await?.rules;
-    let has_rules = file.is_some();
-    let file = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
     let user = query.user.as_deref().filter(|user| !user.is_empty());
-    let client = query.client.as_deref();
-    let client = client.unwrap_or_default();
-    let rights = Rights::new(&file, user, client, None);
+    let client = query.client.as_deref().unwrap_or_default();
+    let operators = rules.broker.operators().await?;
+    let session =
+        rules.broker.call(|reply| Request::Identity(client.to_owned(), reply)).await.map_err(no_answer)?;
+    let session = session.filter(|identity| identity.user.as_deref() == user);
+
+    let token = session.as_ref().and_then(|identity| identity.rules.as_ref());
+    let listener = session.as_ref().and_then(|identity| identity.listener.as_deref());
+    let has_rules = operators.rules.is_some() || token.is_some();
+    let file = operators.rules.clone().unwrap_or_else(|| Arc::new(RuleSet::empty("", !has_rules)));
+    let rights = Rights::at_listener(&file, user, client, token, listener);
+
     let mut answers: Vec<Value> = Vec::new();
     for (word, action) in actions {
         let acl_query = AclQuery { user, client, action: *action, topic: &query.topic };
@@ -69,6 +81,16 @@ async fn answer(State(rules): State<Rules>, Query(query): Query<ExplainQuery>) -
             json!({ "action": word, "allowed": found.allowed, "rule": found.place, "text": found.text }),
         );
     }
-    let notes = unusable_rules(&file, user, client, None);
-    Ok(Json(json!({ "api": 1, "answers": answers, "notes": notes, "has_rules": has_rules })))
+    let notes = unusable_rules(&file, user, client, listener);
+
+    // A user with a certificate or a token needs no password. A viewer may not probe which users exist.
+    let needs_password = match &session {
+        Some(identity) => identity.method.has_password(),
+        None => !matches!(role, Some(Extension(Role::Viewer))),
+    };
+    let is_unlisted = operators.users.is_some() && user.is_some_and(|user| operators.stored(user).is_none());
+    let unknown_user = needs_password && is_unlisted;
+    Ok(Json(
+        json!({ "api": 1, "answers": answers, "notes": notes, "has_rules": has_rules, "unknown_user": unknown_user }),
+    ))
 }

@@ -45,6 +45,12 @@ impl Broker {
         sessions.of_conn(conn).and_then(|key| sessions[key].identity().cloned()).unwrap_or_default()
     }
 
+    /// How the owner of a client's session has logged in. `None`: the client has no session.
+    pub fn identity_of(&self, client_id: &str) -> Option<Identity> {
+        let sessions = &self.dispatcher.sessions;
+        sessions.of_client(client_id).map(|key| sessions[key].identity().cloned().unwrap_or_default())
+    }
+
     /// The client identifier of a connection's session; `None`: it has none.
     pub fn client_id(&self, conn: ConnId) -> Option<Arc<str>> {
         let sessions = &self.dispatcher.sessions;

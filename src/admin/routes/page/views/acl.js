@@ -10,6 +10,7 @@ import { actions, field, form, note, pill, section } from '../widgets.js';
  * @property {{ action: keyof typeof ACTIONS, allowed: boolean, text: string }[]} answers
  * @property {string[]} notes
  * @property {boolean} has_rules
+ * @property {boolean} unknown_user
  */
 
 const ACTIONS = { write: 'Publish', read: 'Receive', subscribe: 'Subscribe' };
@@ -35,6 +36,8 @@ export function aclCheck(device) {
       actions(h('button', {}, 'Check'))),
     result && [
       h('h3', {}, result.topic),
+      result.unknown_user && h('p', { class: 'warn' }, 'This user does not exist in the password file, so no password lets it in. ',
+        'The answer holds only for a login with a certificate or a token.'),
       h('ul', { role: 'status' }, result.answers.map(answerRow)),
       result.notes.map((text) => note(text)),
       !result.has_rules && note('There is no ACL (access.acl_file), so every client may use every topic.'),
@@ -43,5 +46,5 @@ export function aclCheck(device) {
 
 /** The first line of the text repeats the verdict. @param {Explanation['answers'][number]} answer */
 const answerRow = ({ action, allowed, text }) => h('li', {},
-  allowed ? pill('allowed', 'good') : pill('denied', 'bad'),
+  allowed ? pill('allowed', result?.unknown_user ? 'off' : 'good') : pill('denied', 'bad'),
   h('div', {}, ACTIONS[action], text.trim().split('\n').slice(1).map((line) => h('small', {}, line.trim()))));
