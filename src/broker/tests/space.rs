@@ -149,6 +149,8 @@ fn stalled_sessions_get_half_of_the_disk_together_and_small_ones_a_tenth_more() 
     site.disk(None, 62);
     site.rig.advance_secs(1);
     assert_eq!(small.map(|name| site.publish(name, 1)), [0; 6]);
+    let blamed: Vec<_> = site.rig.broker.blamed_sessions().map(|queue| queue.name).collect();
+    assert_eq!(blamed, ["a", "b"], "the small ones miss messages, but do not fill the disk");
 }
 
 #[test]

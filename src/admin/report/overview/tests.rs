@@ -136,6 +136,17 @@ fn a_full_stop_in_a_name_does_not_end_the_headline() {
 }
 
 #[test]
+fn a_session_with_little_of_the_disk_never_gets_the_command_that_deletes_it() {
+    let small =
+        StalledSession { word: Some("pump".into()), small_among: Some(30), ..StalledSession::default() };
+    assert_eq!(small.problem().text, "30 stalled sessions fill the disk together.");
+    for missed in [None, Some(2)] {
+        let hint = StalledSession { missed, ..small.clone() }.problem().hint;
+        assert!(hint.contains("session list") && !hint.contains("session end"), "{hint}");
+    }
+}
+
+#[test]
 fn a_rate_that_the_bridge_has_chosen_is_named_and_explains_a_backlog() {
     let mut status = at(1);
     status.links[0].progress.throttled_per_min = Some(12);
