@@ -13,7 +13,7 @@ const PIGGYBACK_ROWS_MAX: usize = 64;
 
 impl Journal {
     /// Stores a row with the next disk write that somebody waits for, and causes no write itself. The row is
-    /// lost if no such write follows.
+    /// lost if neither such a write nor a clean stop follows.
     pub(crate) fn put_with_next(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
         let is_same = |op: &Op| matches!(op, Op::Put { space: other, key: known, .. } if *other == space && *known == key);
         self.piggyback_rows.retain(|op| !is_same(op));
@@ -34,7 +34,7 @@ impl Journal {
     }
 
     /// Moves the rows of [`put_with_next`](Self::put_with_next) into the open batch.
-    pub(super) fn add_piggyback_rows(&mut self) {
+    pub(crate) fn add_piggyback_rows(&mut self) {
         for op in self.piggyback_rows.drain(..) {
             let memory = if let Op::Put { key, value, .. } = &op { key.len() + value.len() } else { 0 };
             self.batch.push(op, memory);

@@ -1,6 +1,6 @@
 //! Thirty days of hourly samples. Each is a row of the store, so the history survives a restart.
 //!
-//! A row causes no write of its own; it goes with the next commit. An hour overwrites the one thirty days
+//! A row causes no write of its own; it goes with the next commit, or the stop. An hour overwrites the one thirty days
 //! earlier, so nothing is deleted. Bound: [`HOURS_MAX`] samples of 32 bytes.
 
 use std::collections::VecDeque;
@@ -157,6 +157,11 @@ impl Hours {
     /// An hour that is due to be stored.
     pub(crate) fn take_due(&mut self) -> Option<Hour> {
         self.due.take()
+    }
+
+    /// The current hour, as far as it has come.
+    pub(crate) fn current(&self) -> Option<Hour> {
+        self.known.back().copied()
     }
 
     /// The chart data of all known hours.

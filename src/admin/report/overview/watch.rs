@@ -218,11 +218,36 @@ impl Watch {
         if missed == 0 {
             return;
         }
+        self.note_in_hour(status, missed);
+        let sample = Minute {
+            used_kib: saturate_u32(status.store.used_bytes >> 10),
+            dropped: saturate_u32(local_drops(status)),
+            written_kib: saturate_u32(status.store.bytes_written_total() >> 10),
+            offline: status.links.iter().any(|link| link.connected_since.is_none()),
+        };
+        self.minutes.extend((0..missed).map(|_| sample));
+        let excess = self.minutes.len().saturating_sub(MINUTES_MAX);
+        self.minutes.drain(..excess);
+    }
+
+    /// Records the last seconds before a stop, and returns all rows that are not stored yet.
+    pub fn take_last_rows(&mut self, status: &Status) -> Vec<Row> {
+        self.sample(status);
+        let mut rows = Vec::from_iter(self.hours.take_due().map(Hour::row));
+        self.note_in_hour(status, 1);
+        rows.extend(self.hours.take_due().into_iter().chain(self.hours.current()).map(Hour::row));
+        rows.extend(self.connections.take_row(status.now(), true));
+        rows.extend(self.day.take_rows());
+        rows
+    }
+
+    /// Adds what has happened since the last recorded minute to the current hour, as so many `minutes`.
+    fn note_in_hour(&mut self, status: &Status, minutes: u32) {
         let passed = self.last_totals.since(self.minute_totals.replace(self.last_totals).unwrap_or_default());
         let waiting = std::mem::take(&mut self.peak_waiting);
         let was_offline = std::mem::take(&mut self.was_offline);
-        // The first sample is taken at the start, before a minute has passed.
-        let minutes = if passed.uptime_ms < 30_000 { 0 } else { missed };
+        // A sample at the start or at a stop has only seconds. They count as a minute only to keep their outage.
+        let minutes = if passed.uptime_ms < 30_000 && !was_offline { 0 } else { minutes };
         let hour = Hour {
             number: 0,
             minutes,
@@ -234,15 +259,6 @@ impl Watch {
             dropped: saturate_u32(passed.dropped),
         };
         self.hours.note(status.now(), hour);
-        let sample = Minute {
-            used_kib: saturate_u32(status.store.used_bytes >> 10),
-            dropped: saturate_u32(local_drops(status)),
-            written_kib: saturate_u32(status.store.bytes_written_total() >> 10),
-            offline: status.links.iter().any(|link| link.connected_since.is_none()),
-        };
-        self.minutes.extend((0..missed).map(|_| sample));
-        let excess = self.minutes.len().saturating_sub(MINUTES_MAX);
-        self.minutes.drain(..excess);
     }
 
     /// Messages a second from clients.
