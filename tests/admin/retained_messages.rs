@@ -61,10 +61,10 @@ fn an_operator_publishes_with_the_rights_of_its_user_and_deletes_what_is_retaine
     let all = "/api/v1/retained/matching?filter=%23";
     let count = || ask(&ann, &format!("GET {all}"), json!({})).1["count"].clone();
     let before = count();
-    for user in [&ann, &bob] {
-        assert_eq!(ask(user, &format!("DELETE {all}"), json!({})).0, 403);
-    }
-    assert_eq!((before, count()), (json!(2), json!(2)), "a denied topic keeps its whole page");
+    assert_eq!(ask(&bob, &format!("DELETE {all}"), json!({})).0, 403);
+    let done = ask(&ann, &format!("DELETE {all}"), json!({})).1;
+    assert_eq!((&done["deleted"], &done["denied"]), (&json!(1), &json!(1)));
+    assert_eq!((before, count()), (json!(2), json!(1)), "only the denied topic stays");
 }
 
 #[test]

@@ -49,6 +49,8 @@ pub struct RetainedDeleted {
     pub api: u32,
     /// Messages that this request has deleted.
     pub deleted: u64,
+    /// Matching messages that this request has left, because the ACL does not let the operator write their topics.
+    pub denied: u64,
     /// The `?after=` of the request that deletes the next ones; `None`: there are no more.
     pub next: Option<String>,
 }

@@ -165,6 +165,9 @@ pub enum RequestError {
     BridgeSession,
     #[error("{0} messages wait for it now: check again before you delete it")]
     BacklogGrew(u64),
+    /// The ACL does not allow it to this operator.
+    #[error(transparent)]
+    Denied(Box<dyn std::error::Error + Send + Sync>),
     /// An error of the broker or the settings, whose crates this one does not depend on.
     #[error(transparent)]
     Rejected(Box<dyn std::error::Error + Send + Sync>),

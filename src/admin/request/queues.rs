@@ -273,7 +273,8 @@ pub enum QueueRequest {
     /// Deletes a queue.
     Delete(String),
     /// Moves a queue's messages to another queue, or with `None` back to their origin.
-    Move(String, Option<String>),
+    /// If a user is given, a message returns to its origin only where that user's ACL allows it.
+    Move(String, Option<String>, Option<Arc<str>>),
     /// Puts messages into a queue.
     Import(String, Arc<[Imported]>),
     /// Makes a bridge retry now, without waiting for its backoff.

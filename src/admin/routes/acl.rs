@@ -17,17 +17,25 @@ use crate::request::{NoReply, RequestError, Requester};
 /// The length at which a name is truncated in an error.
 const NAME_BYTES_MAX: usize = 200;
 
+/// What the ACL allows the user. `None`: there is no ACL.
+pub(super) async fn rights(broker: &Requester, user: &User) -> Result<Option<Rights>> {
+    let rules = broker.operators().await?.rules;
+    Ok(rules.map(|rules| Rights::new(&rules, Some(&*user.0), "", None)))
+}
+
 /// Checks that the user may publish to all `topics`. The error is the HTTP response.
 pub(super) async fn check_topics(broker: &Requester, user: &User, topics: &[&str]) -> Result<()> {
-    let operators = broker.operators().await?;
-    let Some(rules) = operators.rules else { return Ok(()) };
-    let rights = Rights::new(&rules, Some(&*user.0), "", None);
+    let Some(rights) = rights(broker, user).await? else { return Ok(()) };
     let Some(topic) = topics.iter().find(|topic| !rights.write(topic).allowed) else { return Ok(()) };
     let why = in_short(&rights, &rights.write(topic));
     let user = plain(&user.0, NAME_BYTES_MAX);
     let topic = plain(topic, NAME_BYTES_MAX);
-    Err(refuse(StatusCode::FORBIDDEN, "not_allowed", format!("{user} may not publish to {topic}{why}"))
-        .into())
+    Err(refuse(
+        StatusCode::FORBIDDEN,
+        "not_allowed",
+        format!("the user {user} may not publish to {topic}{why}"),
+    )
+    .into())
 }
 
 /// Checks that the user may put messages with these topics into a queue. A named queue needs the right to

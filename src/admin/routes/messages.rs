@@ -141,18 +141,32 @@ async fn delete_matching(
 ) -> Result<Json<RetainedDeleted>> {
     let shown = plain(&filter, NAME_BYTES_MAX);
     let page = routes.list_retained(RetainedQuery { filter, after, count: DELETE_MAX }).await?;
-    let deleted = page.retained.len() as u64;
+    let rights = match &user {
+        Some(Extension(user)) => acl::rights(&routes.broker, user).await?,
+        None => None,
+    };
+
+    let mut deletions = Vec::new();
+    let mut denied = 0;
+    for body in page.retained.into_iter().map(|message| deletion(message.topic)) {
+        let is_forbidden = rights.as_ref().is_some_and(|rights| !rights.write(&body.topic).allowed);
+        if is_forbidden && !routes.is_client_state(&body.topic).await {
+            denied += 1;
+        } else {
+            deletions.push(body);
+        }
+    }
+
+    let deleted = deletions.len() as u64;
     if deleted > 0 {
-        routes
-            .publish(page.retained.into_iter().map(|message| deletion(message.topic)).collect(), user)
-            .await?;
+        routes.publish(deletions, user).await?;
         info!(
             "{} has deleted {} of {shown}",
             name(by),
             counted(deleted, "retained message", "retained messages")
         );
     }
-    Ok(Json(RetainedDeleted { api: 1, deleted, next: page.next }))
+    Ok(Json(RetainedDeleted { api: 1, deleted, denied, next: page.next }))
 }
 
 /// The message that deletes the retained message of a topic.

@@ -55,7 +55,7 @@ fn audit_text(request: &QueueRequest, response: &QueueResponse) -> Option<String
     };
     match (request, response) {
         (QueueRequest::Purge(queue), &QueueResponse::Progress(count @ 1.., _)) => Some(deleted(count, queue)),
-        (QueueRequest::Move(queue, to), &QueueResponse::Progress(count @ 1.., _)) => {
+        (QueueRequest::Move(queue, to, _), &QueueResponse::Progress(count @ 1.., _)) => {
             Some(moved(count, queue, to))
         }
         (QueueRequest::Search(search), QueueResponse::Found(part)) if part.done > 0 => match &search.action {

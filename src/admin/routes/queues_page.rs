@@ -138,7 +138,8 @@ async fn move_messages(
         acl::check_queue(&broker, user, to, &[to.as_str()]).await?;
     }
     check_seen(&broker, &queue, body.seen).await?;
-    Ok(progress(call(&broker, QueueRequest::Move(queue, body.to), &name(by)).await?, "moved"))
+    let request = QueueRequest::Move(queue, body.to, user.map(|Extension(User(user))| user));
+    Ok(progress(call(&broker, request, &name(by)).await?, "moved"))
 }
 
 async fn purge(

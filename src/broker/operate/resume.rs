@@ -44,7 +44,7 @@ pub(super) struct Cursor {
 }
 
 impl Broker {
-    /// One step of a [`search`](Self::search) that purges or moves up to `count` messages of any kind.
+    /// One step of a [`search`](Self::search) that purges or moves up to `count` messages that meet `condition`.
     ///
     /// # Errors
     /// Those of a search. A move also fails, with the first reason, once it has passed its end and some
@@ -52,6 +52,7 @@ impl Broker {
     pub fn resume_search(
         &mut self,
         name: &str,
+        condition: &Condition,
         action: SearchAction<'_>,
         count: usize,
         now: Now,
@@ -59,7 +60,7 @@ impl Broker {
         let mut cursor = take_cursor(&mut self.operate.cursors, name, action, now.mono);
         let is_move = cursor.target.is_some();
         let range = SearchRange { from: cursor.from, end: cursor.end, count };
-        let searched = self.search(name, &Condition::default(), action, range, now);
+        let searched = self.search(name, condition, action, range, now);
         let (done, next) = match searched {
             Ok(Some(found)) => {
                 if let Some((count, why)) = found.stay {
@@ -72,7 +73,7 @@ impl Broker {
             }
             Ok(None) => (0, Some(cursor.from)),
             // The caller knows of no position, so its job begins again at the front.
-            Err(OperateError::Renumbered) => return self.resume_search(name, action, count, now),
+            Err(OperateError::Renumbered) => return self.resume_search(name, condition, action, count, now),
             Err(error) => return Err(error),
         };
 

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use tidegate_access::Identity;
 use tidegate_model::api::Selector;
 use tidegate_model::message::fields::Dated;
 use tidegate_model::message::probe::Probe;
@@ -44,6 +45,8 @@ pub struct Condition {
     pub ends: Option<Arc<[QueueEnd]>>,
     /// The search fails unless this is still the [`Broker::epoch`](crate::Broker::epoch).
     pub epoch: Option<u64>,
+    /// The user whose ACL decides where a move may put a message. `None`: anywhere.
+    pub operator: Option<Arc<str>>,
 }
 
 /// Where a queue ended at some moment of this run.
@@ -252,6 +255,9 @@ impl<'a> Step<'a> {
         let searched = part.entries.len() as u64;
         let mut found = Found { searched, is_incomplete: part.is_unavailable, ..Found::default() };
         self.keep_matches(dispatcher, &mut part);
+        let rights = self.condition.operator.clone().and_then(|user| {
+            dispatcher.access().rights_of(&Identity { user: Some(user), ..Identity::default() }, "")
+        });
 
         let mut next = part.next;
         let mut bytes = 0;
@@ -293,9 +299,11 @@ impl<'a> Step<'a> {
                     }
                     Ok(1)
                 }
-                SearchAction::Move(to) => Move { from: self.key, name, to, links, unpack: &mut *unpack }
-                    .one(dispatcher, &entry, now)
-                    .map(|()| 1),
+                SearchAction::Move(to) => {
+                    Move { from: self.key, name, to, rights: rights.as_ref(), links, unpack: &mut *unpack }
+                        .one(dispatcher, &entry, now)
+                        .map(|()| 1)
+                }
             };
             match done {
                 Ok(count) => found.done += count,

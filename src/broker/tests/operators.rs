@@ -86,7 +86,7 @@ impl Rig {
         count: usize,
     ) -> Result<Progress, OperateError> {
         for _ in 0..100 {
-            let progress = self.broker.resume_search(name, action, count, self.now());
+            let progress = self.broker.resume_search(name, &Default::default(), action, count, self.now());
             self.turn();
             if !matches!(progress, Ok(Progress { done: 0, left: 1.. })) {
                 return progress;

@@ -173,7 +173,7 @@ fn operate(world: &mut World) {
             2 => ("later", SearchAction::Move(Some(QUEUE)), &mut seen.moved_in),
             _ => ("dead-letters", SearchAction::Move(None), &mut seen.moved_in),
         };
-        let done = broker.resume_search(queue, action, usize::MAX, now);
+        let done = broker.resume_search(queue, &Default::default(), action, usize::MAX, now);
         *counter += done.map_or(0, |progress| progress.done);
         drop(hub);
         // A page is loaded with the next commit.

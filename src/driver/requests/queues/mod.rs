@@ -63,10 +63,22 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
         }
         QueueRequest::Queues => Ok(QueueResponse::Queues(queues(broker))),
         QueueRequest::Purge(name) => {
-            return drop(spawn_local(search::resume(Rc::clone(reactor), name, QueueAction::Purge, reply)));
+            return drop(spawn_local(search::resume(
+                Rc::clone(reactor),
+                name,
+                QueueAction::Purge,
+                None,
+                reply,
+            )));
         }
-        QueueRequest::Move(name, to) => {
-            return drop(spawn_local(search::resume(Rc::clone(reactor), name, QueueAction::Move(to), reply)));
+        QueueRequest::Move(name, to, operator) => {
+            return drop(spawn_local(search::resume(
+                Rc::clone(reactor),
+                name,
+                QueueAction::Move(to),
+                operator,
+                reply,
+            )));
         }
         QueueRequest::Delete(name) => {
             let deleted = broker.delete_link_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
