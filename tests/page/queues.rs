@@ -94,7 +94,10 @@ fn one_click_purges_a_session_behind_the_messages_that_await_a_resend() {
     prepare_purge(&mut browser, "$client/pump");
     shows(&mut browser, "Messages, in queue order");
     click(&mut browser, "Delete all");
-    shows(&mut browser, "1 message remains.");
+    shows(
+        &mut browser,
+        "Deleted 899 messages. 1 message remains: what was already sent cannot be withdrawn.",
+    );
     await_messages(&gateway, "pump", 1);
     await_messages(&gateway, "$bridge/dc", 900);
 }
@@ -194,7 +197,10 @@ fn a_purge_that_cannot_finish_says_why() {
     open_with_key(&mut browser, &gateway);
     prepare_purge(&mut browser, "jobs");
     click(&mut browser, "Delete all");
-    shows(&mut browser, "Those in flight stay until they are acknowledged.");
+    shows(
+        &mut browser,
+        "Deleted 0 messages. 1 message remains: 1 in flight until a consumer acknowledges them.",
+    );
 
     // Each step takes ten seconds, and only the third deletes a message.
     browser.value(

@@ -116,7 +116,7 @@ async function start() {
 }
 
 addEventListener('hashchange', () => {
-  state.error = '';
+  Object.assign(state, { error: '', result: '' });
   if (location.hash.startsWith('#key=')) return start();
   shown = { purpose: '', request: requests };
   draw();

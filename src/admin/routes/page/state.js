@@ -27,6 +27,8 @@ export const state = {
   unreachable: false,
   /** Why the user's last action has failed. */
   error: '',
+  /** What the user's last action has done. */
+  result: '',
 };
 
 export const isOperator = () => state.login.rights === 'operator';
@@ -35,6 +37,12 @@ export const events = new EventTarget();
 
 /** Renders the current view again. */
 export const redraw = () => void events.dispatchEvent(new Event('redraw'));
+
+/** Says what an action has done. @param {string} result */
+export function tell(result) {
+  state.result = result;
+  redraw();
+}
 
 /** Requests the data of the current view again, and renders it. */
 export const reload = () => void events.dispatchEvent(new Event('reload'));
@@ -47,6 +55,6 @@ export function changeLogin(login) {
   state.login = { ...state.login, ...login };
   state.logins++;
   state.ended = login.rights ? '' : login.ended ?? 'unknown';
-  Object.assign(state, { overview: null, locked: false, error: '' });
+  Object.assign(state, { overview: null, locked: false, error: '', result: '' });
   events.dispatchEvent(new Event('login'));
 }

@@ -56,7 +56,7 @@ async function run(event, action) {
   const source = /** @type {Element} */ (event.currentTarget);
   if (busy.has(source)) return;
   busy.add(source);
-  state.error = '';
+  Object.assign(state, { error: '', result: '' });
   try {
     await action();
   } catch (error) {

@@ -6,7 +6,7 @@ import { h } from '../dom.js';
 import { counted, number } from '../format.js';
 import { PAGE_SIZE, cursorOf, cursorPager, search, toolbar } from '../list.js';
 import { link } from '../route.js';
-import { isOperator, onLoginChange, state } from '../state.js';
+import { isOperator, onLoginChange, state, tell } from '../state.js';
 import { actions, button, columns, field, form, note, section } from '../widgets.js';
 import { aclCheck } from './acl.js';
 import { account } from './login.js';
@@ -88,6 +88,7 @@ async function deleteUser(name) {
   /** @type {{ trouble: string | null }} */
   const { trouble } = await send('DELETE', pathOf(name));
   if (trouble) throw new Error(trouble);
+  tell(`Deleted the user ${name}.`);
 }
 
 /** @param {Change} change */

@@ -6,7 +6,7 @@ import { h } from '../dom.js';
 import { ago, capitalized, counted, duration, number, queueLabel, rate, size, timestamp, transactionText } from '../format.js';
 import { table } from '../list.js';
 import { link } from '../route.js';
-import { isOperator } from '../state.js';
+import { isOperator, tell } from '../state.js';
 import { actions, button, columns, foldedList, note, pill, properties, section, topicText } from '../widgets.js';
 import { aclCheck } from './acl.js';
 import { clientLink, isLoss, offlinePill, overdueDevices, protocolOf, rejections } from './devices.js';
@@ -98,16 +98,21 @@ async function disconnect({ client: name, kept, backlog }, { will }) {
   const text = `This disconnects 1 client. It can connect again at once. ${session}${published}`;
   if (await confirm({ title: `Disconnect ${name}?`, text, action: 'Disconnect' })) {
     await send('POST', `${pathOf(name)}/disconnect`);
+    tell(`Disconnected ${name}.`);
   }
 }
 
 /** @param {Client} client @param {ClientDetails} details */
 async function deleteSession({ client: name, backlog }, { subscriptions: all }) {
   const lost = backlog?.ends_with_session ?? 0;
-  const text = `This permanently deletes ${counted(lost, 'queued message')} and ${counted(all.length, 'subscription')}.`;
-  if (await confirm({ title: `Delete the session of ${name}?`, text, action: 'Delete session', name })) {
-    await send('DELETE', `${pathOf(name)}?seen=${lost}`);
-  }
+  const text = `This permanently deletes ${counted(lost, 'queued message')} and ${counted(all.length, 'subscription')}. `
+    + 'Messages that arrive for it until you confirm are deleted too.';
+  if (!await confirm({ title: `Delete the session of ${name}?`, text, action: 'Delete session', name })) return;
+  /** @type {{ ended: number }} */
+  const { ended } = await send('DELETE', pathOf(name));
+  // Its own view would now look like that of a client that has never connected.
+  history.replaceState(null, '', '#devices');
+  tell(`Deleted the session of ${name} and ${counted(ended, 'message')}.`);
 }
 
 /** @param {number} at @param {number} now */

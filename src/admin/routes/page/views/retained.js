@@ -5,7 +5,7 @@ import { confirm } from '../confirm.js';
 import { h } from '../dom.js';
 import { counted, payload, timestamp } from '../format.js';
 import { PAGE_SIZE, cursorOf, cursorPager, refilter, toolbar } from '../list.js';
-import { isOperator } from '../state.js';
+import { isOperator, tell } from '../state.js';
 import { button, forOperators, form, messageTabs, note, section } from '../widgets.js';
 import { topicFilter } from './live.js';
 
@@ -46,6 +46,7 @@ async function remove(topic) {
   const text = `Current subscribers of ${topic} receive an empty message.`;
   if (await confirm({ title: 'Delete the retained message?', text, action: 'Delete' })) {
     await send('DELETE', `retained?topic=${encodeURIComponent(topic)}`);
+    tell(`Deleted the retained message of ${topic}.`);
   }
 }
 
@@ -56,9 +57,14 @@ async function removeMatching(filter) {
   const all = counted(count, 'retained message');
   const text = `This permanently deletes all that ${filter} matches. Subscribers and bridges get an empty message for each.`;
   if (!await confirm({ title: `Delete ${all}?`, text, action: `Delete ${all}`, name: filter })) return;
+  const sums = { deleted: 0, denied: 0 };
   for (const query = new URLSearchParams({ filter }); ;) {
-    /** @type {{ next: string | null }} */
-    const { next } = await send('DELETE', `retained/matching?${query}`);
+    /** @type {{ deleted: number, denied: number, next: string | null }} */
+    const { deleted, denied, next } = await send('DELETE', `retained/matching?${query}`);
+    sums.deleted += deleted;
+    sums.denied += denied;
+    const rest = sums.denied ? ` ${counted(sums.denied, 'remains', 'remain')}: the ACL does not let you write their topics.` : '';
+    tell(`Deleted ${counted(sums.deleted, 'retained message')}.${rest}`);
     if (next == null) return refilter({});
     query.set('after', next);
   }
