@@ -54,6 +54,13 @@ impl Queue {
         Some(ledger)
     }
 
+    /// Counts a dead letter of this run that has returned to the bridge.
+    pub(crate) fn count_moved_back(&mut self) {
+        if let Some(account) = &mut self.counters.account {
+            account.ledger.count_moved_back();
+        }
+    }
+
     /// Counts a QoS 0 message that goes to the bridge without joining the queue.
     pub(crate) fn unqueued_entered(&mut self, inflow: Inflow) {
         if let Some(account) = &mut self.counters.account {

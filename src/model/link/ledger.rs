@@ -5,7 +5,8 @@
 //! restored + matched + moved in + retained resent
 //!     = acknowledged + sent with QoS 0 + waiting + dead letters + expired + purged + moved out + dropped
 //! ```
-//! `acknowledged` includes [`Outflow::NoSubscribers`].
+//! `acknowledged` includes [`Outflow::NoSubscribers`]. A dead letter that is moved back counts on both sides, and
+//! again when it is next sent, so screens subtract [`Ledger::moved_back`] from both sides.
 //!
 //! Each queue of a bridge keeps a [`Ledger`] and counts in the two functions through which its messages
 //! enter and leave, so the equation needs no care elsewhere. Nothing of it is stored.
@@ -82,6 +83,7 @@ pub struct Ledger {
     inflows: [u64; Inflow::ALL.len()],
     outflows: [u64; Outflow::DROPPED_FROM + DropCause::ALL.len()],
     last_dropped: [String; DropCause::ALL.len()],
+    moved_back: u64,
 }
 
 impl Inflow {
@@ -163,6 +165,17 @@ impl Ledger {
         self.outflows[outflow.index()] += messages;
     }
 
+    /// Counts a dead letter of this run that an operator has returned to the bridge.
+    pub fn count_moved_back(&mut self) {
+        self.moved_back += 1;
+    }
+
+    /// The dead letters of this run that have returned to the bridge.
+    pub fn moved_back(&self) -> u64 {
+        // An import can bring copies of them.
+        self.moved_back.min(self.left(Outflow::DeadLetter))
+    }
+
     /// Remembers the topic of a message that left, if it was dropped.
     pub fn note_topic(&mut self, outflow: Outflow, topic: &str) {
         let Outflow::Dropped(cause) = outflow else { return };
@@ -178,6 +191,7 @@ impl Ledger {
         for (sum, count) in self.outflows.iter_mut().zip(other.outflows) {
             *sum += count;
         }
+        self.moved_back += other.moved_back;
         let topics = self.last_dropped.iter_mut().zip(&other.last_dropped);
         for (own, topic) in topics {
             if !topic.is_empty() {

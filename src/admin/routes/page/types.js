@@ -87,6 +87,7 @@
  * @property {number} waiting_at_start
  * @property {number} matched
  * @property {number} moved_in
+ * @property {number} moved_back
  * @property {number} retained_resent
  * @property {number} acknowledged
  * @property {number} no_subscribers

@@ -62,8 +62,8 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
         in_brackets(&terms([(queued - ledger.waiting, "of them in named queues")])),
         grouped(ledger.dropped.values().sum()),
     );
-    if ledger.dead_letters > 0 {
-        sums += &format!(", {} moved to dead letters", grouped(ledger.dead_letters));
+    if ledger.dead_letters_once() > 0 {
+        sums += &format!(", {} moved to dead letters", grouped(ledger.dead_letters_once()));
     }
     lines.push(sums);
 
@@ -135,9 +135,10 @@ fn packs(pack: &PackStatus) -> String {
 fn add_ledger(block: &mut Block, bridge: &BridgeView, links: &[&LinkView]) {
     let ledger = &bridge.ledger;
     let entered: u64 = ledger.entered().iter().map(|(_, count)| count).sum();
+    let entered = entered.saturating_sub(ledger.moved_back);
     let sources = [
         (ledger.waiting_at_start, "from before the start"),
-        (ledger.moved_in, "moved in"),
+        (ledger.moved_in.saturating_sub(ledger.moved_back), "moved in"),
         (ledger.retained_resent, "retained and queued again"),
     ];
     block.detail(
@@ -160,7 +161,7 @@ fn add_ledger(block: &mut Block, bridge: &BridgeView, links: &[&LinkView]) {
     block.detail("queued", queued);
 
     let rare = [
-        ("dead letters", ledger.dead_letters),
+        ("dead letters", ledger.dead_letters_once()),
         ("expired", ledger.expired),
         ("purged", ledger.purged),
         ("moved out", ledger.moved_out),
