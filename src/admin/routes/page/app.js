@@ -71,7 +71,9 @@ export async function load() {
     const render = await currentView()[1](currentRoute());
     if (isNewest()) shown = { ...mine, render };
   } catch (error) {
-    const render = shown.purpose === mine.purpose ? shown.render : undefined;
+    // What no longer exists must not keep its buttons.
+    const isGone = error instanceof ApiError && error.status === 404;
+    const render = shown.purpose === mine.purpose && !isGone ? shown.render : undefined;
     if (!(error instanceof ApiError)) reportError(error);
     // No response at all is reported by the frame.
     else if (error.status > 0 && !needsLogin(error) && isNewest()) shown = { ...mine, render, error: error.message };

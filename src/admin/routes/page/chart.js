@@ -28,7 +28,8 @@ let selected = -1;
 function select(step) {
   if (step === selected) return;
   selected = step;
-  redraw();
+  // A redraw that removes the chart blurs it, and must end before the next one begins.
+  queueMicrotask(redraw);
 }
 
 /**

@@ -41,7 +41,9 @@ export function confirm({ title, text, action, name }) {
 /** @param {string} name */
 function nameField(name) {
   const input = /** @type {HTMLInputElement} */ (h('input', { id: 'name', ...NO_AUTOCORRECT }));
-  const validate = () => input.setCustomValidity(input.value === name ? '' : 'The name does not match.');
+  // Nobody can count blanks, and a field takes no line break.
+  const words = (/** @type {string} */ text) => text.trim().replace(/\s+/g, ' ');
+  const validate = () => input.setCustomValidity(words(input.value) === words(name) ? '' : 'The name does not match.');
   input.addEventListener('input', validate);
   validate();
   return h('label', {}, 'Type ', h('b', {}, name), ' to confirm', input);

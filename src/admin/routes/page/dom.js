@@ -46,8 +46,16 @@ export function h(tag, props, ...children) {
  * @param {Child[]} children
  */
 export function fill(parent, ...children) {
+  const key = keyOf(document.activeElement);
   patchChildren(parent, nodes(children));
+  if (!key || keyOf(document.activeElement) === key) return;
+  // Rows are patched by position, so a new row has shifted the focused link or button.
+  const moved = [...parent.querySelectorAll('a, button')].find((one) => keyOf(one) === key);
+  if (moved instanceof HTMLElement) moved.focus({ preventScroll: true });
 }
+
+/** What tells a link or a button from those of other rows. @param {Element | null} node */
+const keyOf = (node) => node?.getAttribute('href') ?? node?.getAttribute('name');
 
 /** @param {Element} parent @param {Node[]} wanted */
 function patchChildren(parent, wanted) {

@@ -23,26 +23,27 @@ export function size(bytes) {
   return `${number(bytes)} ${UNITS[unit]}`;
 }
 
-/** In the decimal units that carriers use. @param {number} bytes */
+/** In the decimal units that carriers use. Rounded down, as the commands do. @param {number} bytes */
 export function dataSize(bytes) {
   let unit = 0;
-  for (; bytes >= 999.95 && unit < DATA_UNITS.length - 1; unit++) bytes /= 1000;
-  return `${bytes.toLocaleString('en', { maximumFractionDigits: 1 })} ${DATA_UNITS[unit]}`;
+  while (bytes >= 1000 ** (unit + 1) && unit < DATA_UNITS.length - 1) unit++;
+  const tenths = Math.floor(bytes * 10 / 1000 ** unit);
+  return `${tenths < 1000 ? tenths / 10 : Math.floor(tenths / 10)} ${DATA_UNITS[unit]}`;
 }
 
 /** A line does not break between the two. @param {number} count @param {string} unit */
 const amount = (count, unit) => `${number(count)}\u00a0${unit}`;
 
-/** In at most two units, with a space between them. @param {number | null} ms */
+/** In at most two units, with a space between them. Rounded down, as the commands do. @param {number | null} ms */
 export function duration(ms) {
   if (ms == null) return '–';
-  const seconds = Math.ceil(Math.max(0, ms) / 1000);
+  const seconds = Math.floor(Math.max(0, ms) / 1000);
   const [minutes, hours, days] = [60, 3600, 86_400].map((unit) => Math.floor(seconds / unit));
   if (seconds < 60) return amount(seconds, 's');
   if (minutes < 60) return amount(minutes, 'min') + (minutes < 10 && seconds % 60 ? ` ${amount(seconds % 60, 's')}` : '');
   if (hours < 48) return amount(hours, 'h') + (hours < 24 && minutes % 60 ? ` ${amount(minutes % 60, 'min')}` : '');
-  if (days < 100) return amount(days, 'days');
-  return days < 730 ? amount(Math.floor(days / 30), 'months') : amount(days / 365, 'years');
+  if (days < 60) return amount(days, 'days');
+  return days < 730 ? amount(Math.floor(days / 30), 'months') : amount(Math.floor(days / 365), 'years');
 }
 
 /** In its largest unit only, for a narrow column. @param {number | null} ms */

@@ -81,8 +81,14 @@ export const select = (name, label, options, params) =>
 export const toolbar = (...children) => h('div', { class: 'toolbar' }, ...children);
 
 /** @param {string} label @param {boolean} isPossible @param {Record<string, string | string[]>} changes */
-const turn = (label, isPossible, changes) =>
-  button(label, () => isPossible && setParams(changes), { 'aria-disabled': String(!isPossible) });
+function turn(label, isPossible, changes) {
+  const go = () => {
+    if (!isPossible) return;
+    setParams(changes);
+    scrollTo(0, 0);
+  };
+  return button(label, go, { 'aria-disabled': String(!isPossible) });
+}
 
 /** For a list with a known length. @param {Paging} paging @param {number} total */
 export function pager({ offset }, total) {

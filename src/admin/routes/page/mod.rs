@@ -101,6 +101,18 @@ fn gzip(content: &[u8]) -> Option<Vec<u8>> {
     encoder.finish().ok()
 }
 
+/// Restores the names `.` and `..` in a path. A browser resolves them however they are encoded, so the web UI
+/// puts a NUL, which no name has, before them.
+pub(crate) async fn restore_dot_names(mut request: Request) -> Request {
+    let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+    if target.contains("/%00.")
+        && let Ok(uri) = target.replace("/%00.", "/.").parse()
+    {
+        *request.uri_mut() = uri;
+    }
+    request
+}
+
 /// Adds the security headers.
 pub(crate) async fn add_security_headers(request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;

@@ -1,6 +1,6 @@
 // Users and their passwords. A change that locks clients out first says how many.
 
-import { get, send } from '../api.js';
+import { get, segment, send } from '../api.js';
 import { confirm } from '../confirm.js';
 import { h } from '../dom.js';
 import { counted, number } from '../format.js';
@@ -30,7 +30,7 @@ addEventListener('hashchange', () => { if (!endedOwnLogin()) changed = null; });
 export const ownPassword = () => changed && outcome(changed);
 
 /** @param {string} name */
-const pathOf = (name) => `users/${encodeURIComponent(name)}`;
+const pathOf = (name) => `users/${segment(name)}`;
 
 /** @type {import('../state.js').Loader} */
 export async function loadAccess({ name, params }) {
@@ -120,4 +120,4 @@ const userRow = ({ name, rights }) => h('li', {},
     h('a', { href: `#devices?${new URLSearchParams({ user: name })}`, title: 'Clients with this user' }, name),
     rights && h('small', {}, `Web UI ${rights}`)),
   h('a', { class: 'button', href: link('access', name) }, 'Set password'),
-  button('Delete…', () => deleteUser(name)));
+  button('Delete…', () => deleteUser(name), { name }));

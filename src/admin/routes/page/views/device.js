@@ -1,6 +1,6 @@
 // One client: connection, history, session, will, subscriptions, topics and ACL.
 
-import { get, send } from '../api.js';
+import { get, segment, send } from '../api.js';
 import { confirm } from '../confirm.js';
 import { h } from '../dom.js';
 import { ago, capitalized, counted, duration, number, queueLabel, rate, size, timestamp, transactionText } from '../format.js';
@@ -14,7 +14,7 @@ import { clientLink, isLoss, offlinePill, overdueDevices, protocolOf, rejections
 /** @import { Client, ClientDetails, Connection, Overdue, Subscription } from '../types.js' */
 
 /** @param {string} name */
-const pathOf = (name) => `clients/${encodeURIComponent(name)}`;
+const pathOf = (name) => `clients/${segment(name)}`;
 
 /** @type {import('../state.js').Loader} */
 export async function loadDevice({ name }) {

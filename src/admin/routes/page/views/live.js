@@ -87,7 +87,7 @@ async function readEvents(reader) {
 /** @type {import('../state.js').Loader} */
 export const loadLive = async () => () => [
   messageTabs('messages'),
-  isOperator() ? [publisher.isOpen && publishForm(), messages()] : forOperators('messages'),
+  isOperator() ? [controls(), publisher.isOpen && publishForm(), messages()] : forOperators('messages'),
 ];
 
 /** @param {string} value */
@@ -96,13 +96,12 @@ export const topicFilter = (value) => h('input', {
   ...NO_AUTOCORRECT,
 });
 
-function messages() {
+function controls() {
   const watch = (/** @type {Record<string, string>} */ { filter, client }) => {
     setParams({ client: client.trim() });
     restart({ filter: filter.trim() });
   };
-  const empty = live.paused ? 'Paused.' : 'No messages yet. They appear here as they are published.';
-  return section('log', '',
+  return section('watch', '',
     form(watch, toolbar(
       topicFilter(live.filter),
       h('input', {
@@ -111,7 +110,12 @@ function messages() {
       }),
       h('button', {}, 'Watch'),
       toggle('Pause', live.paused, () => Object.assign(live, { paused: !live.paused, warning: '' })),
-      toggle('Publish…', publisher.isOpen, () => Object.assign(publisher, { isOpen: !publisher.isOpen, result: '' })))),
+      toggle('Publish…', publisher.isOpen, () => Object.assign(publisher, { isOpen: !publisher.isOpen, result: '' })))));
+}
+
+function messages() {
+  const empty = live.paused ? 'Paused.' : 'No messages yet. They appear here as they are published.';
+  return section('log', '',
     live.warning && h('p', { class: 'warn', role: 'status' }, capitalized(live.warning)),
     live.skipped > 0 && note(`${counted(live.skipped, 'message is', 'messages are')} not shown: the rate is too high.`),
     live.messages.length ? h('ul', {}, live.messages.map(messageRow)) : !live.warning && note(empty));

@@ -1,12 +1,12 @@
 // Retained messages, by topic.
 
-import { get, send } from '../api.js';
+import { ApiError, get, send } from '../api.js';
 import { confirm } from '../confirm.js';
 import { h } from '../dom.js';
 import { counted, payload, timestamp } from '../format.js';
 import { PAGE_SIZE, cursorOf, cursorPager, refilter, toolbar } from '../list.js';
 import { isOperator, tell } from '../state.js';
-import { button, forOperators, form, messageTabs, note, section } from '../widgets.js';
+import { alert, button, forOperators, form, messageTabs, note, section } from '../widgets.js';
 import { topicFilter } from './live.js';
 
 /** @import { RetainedMessage } from '../types.js' */
@@ -15,8 +15,13 @@ import { topicFilter } from './live.js';
 export async function loadRetained({ params }) {
   if (!isOperator()) return () => [messageTabs('retained'), forOperators('messages')];
   const filter = params.get('filter') ?? '';
-  /** @type {{ retained: RetainedMessage[], next: string | null }} */
-  const { retained, next } = await get('retained', { filter, after: cursorOf(params), limit: PAGE_SIZE });
+  /** @type {{ retained: RetainedMessage[], next: string | null, mistake?: string }} */
+  const { retained, next, mistake } = await get('retained', { filter, after: cursorOf(params), limit: PAGE_SIZE })
+    .catch((error) => {
+      // An invalid filter keeps its field.
+      if (error instanceof ApiError && error.code === 'filter') return { retained: [], next: null, mistake: error.message };
+      throw error;
+    });
   return () => [
     messageTabs('retained'),
     section('retained', '',
@@ -26,7 +31,7 @@ export async function loadRetained({ params }) {
         /[#+]/.test(filter) && retained.length > 0 && button('Delete all matching…', () => removeMatching(filter)))),
       retained.length
         ? h('ul', {}, retained.map(row))
-        : note('No retained message matches.'),
+        : alert(mistake ?? '') || note('No retained message matches.'),
       /^($|[#+])/.test(filter) && note('This filter leaves out topics that begin with $. For those, name the first level, as in ',
         h('code', {}, '$SYS/#'), '.'),
       cursorPager(params, next)),
@@ -39,7 +44,7 @@ const row = (message) => h('li', {},
     h('b', {}, message.topic),
     h('pre', {}, payload(message)),
     h('small', {}, timestamp(message.at), message.expires != null && `, expires ${timestamp(message.expires)}`)),
-  button('Delete…', () => remove(message.topic)));
+  button('Delete…', () => remove(message.topic), { name: message.topic }));
 
 /** @param {string} topic */
 async function remove(topic) {
