@@ -205,6 +205,21 @@ fn wrong_passwords_are_bounded_as_those_of_devices_are() {
 }
 
 #[test]
+fn behind_a_proxy_the_cookie_is_secure_exactly_if_the_browser_uses_tls() {
+    let site = site();
+    let body = json!({ "user": "ann", "password": "ann" }).to_string();
+    for (line, is_secure) in [
+        ("Origin: https://pier7.example.com", true),
+        ("X-Forwarded-Proto: https", true),
+        ("Origin: http://pier7.example.com", false),
+    ] {
+        let (code, head, _) = site.ask("POST /api/v1/login", &["Host: pier7.example.com", line, OURS], &body);
+        assert!(code == 200 && head.contains("set-cookie: tidegate="), "{head}");
+        assert_eq!(head.contains("; Secure"), is_secure, "{head}");
+    }
+}
+
+#[test]
 fn with_a_certificate_the_page_speaks_tls_alone_and_its_cookie_never_leaves_it() {
     let ca = Ca::new("site");
     let (options, folder) = place().options();

@@ -4,12 +4,18 @@
 //! Pictures are left in `target/page/`. Without a Chromium the tests say so and do not run; in `tests/run rest` they fail.
 
 mod accessibility;
+mod actions;
 mod details;
 mod devtools;
 mod every_screen;
+mod lost_logins;
+mod marks;
 mod messages;
+mod navigation;
 mod queues;
+mod secrets;
 mod states;
+mod stomp;
 mod web_logins;
 
 use std::net::SocketAddr;
@@ -23,8 +29,11 @@ use tidegate_admin::request::{Request, StatusRequest};
 use tidegate_admin::{AdminOptions, Overview};
 use tokio::sync::watch;
 
+use crate::broker::access::Place;
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::interop::tools::chromium;
+
+const DEFAULTS: &str = "# defaults\n";
 
 /// The admin interface with an overview of the test's own.
 struct Site {
@@ -99,6 +108,56 @@ fn click(browser: &mut Browser, label: &str) {
     );
     browser.until(&format!("{button} !== undefined"));
     browser.value(&format!("{button}.click()"));
+}
+
+/// Types into the fields of a form and sends it, as a keyboard does.
+fn submit(browser: &mut Browser, form: &str, fields: &[(&str, &str)]) {
+    for (name, value) in fields {
+        browser.value(&format!("{form}.elements[{}].value = {}", json!(name), json!(value)));
+    }
+    browser.value(&format!("{form}.requestSubmit()"));
+}
+
+/// Types the name that a dialog asks for, and confirms.
+fn confirm(browser: &mut Browser, name: &str, action: &str) {
+    browser.until("document.getElementById('name') !== null");
+    browser.value("document.getElementById('name').focus()");
+    browser.call("Input.insertText", json!({ "text": name }));
+    click(browser, action);
+}
+
+/// Signs in with the user's name as the password.
+fn sign_in(browser: &mut Browser, user: &str) {
+    sign_in_with(browser, user, user);
+}
+
+fn sign_in_with(browser: &mut Browser, user: &str, password: &str) {
+    let form = "document.querySelector('input[autocomplete=username]')?.form";
+    browser.until(&format!("{form} !== undefined"));
+    submit(browser, &format!("({form})"), &[("user", user), ("password", password)]);
+    browser.until(&format!("{form} === undefined"));
+}
+
+/// A gateway with a web UI for the operators `ann` and `olga`, and the address of that. `config` follows `[admin]`.
+fn with_operators(rules: &str, config: &str) -> (Gateway, String) {
+    let place = Place::new().users_stored_with(&["ann", "olga", "pump"], &[]).rules(rules);
+    let (options, folder) =
+        place.config(&format!("[admin]\noperators = ['ann', 'olga']\n{config}")).options();
+    let address = format!("127.0.0.1:{}", free_port());
+    (options.set(&format!("admin.http={address}")).start_in(folder), format!("http://{address}/"))
+}
+
+/// A gateway with a web UI and without users.
+fn with_web_ui(config: &str) -> Gateway {
+    GatewayOptions::new().config(config).set(&format!("admin.http=127.0.0.1:{}", free_port())).start()
+}
+
+fn go(browser: &mut Browser, view: &str) {
+    browser.value(&format!("location.hash = {}", json!(view)));
+}
+
+fn text(browser: &mut Browser) -> String {
+    browser.value("document.body.innerText").as_str().unwrap().to_owned()
 }
 
 /// Waits for a text.

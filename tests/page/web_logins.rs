@@ -7,7 +7,7 @@ use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
 use crate::page::states::HOSTILE;
-use crate::page::{click, open_with_key, show, shows};
+use crate::page::{click, open_with_key, show, shows, submit};
 
 /// A gateway with users, each of whom has its name as its password, and its page's port.
 fn gateway() -> (Gateway, u16) {
@@ -21,14 +21,6 @@ fn gateway() -> (Gateway, u16) {
     let config = "[access]\npassword_file = 'passwords'\nacl_file = 'acl'\n[admin]\noperators = ['ann']\nname = 'Pier 7 pumping station'\n";
     let options = GatewayOptions::new().config(config).set(&format!("admin.http=127.0.0.1:{port}"));
     (options.start_in(folder), port)
-}
-
-/// Types into the fields of a form and sends it, as a keyboard does.
-fn submit(browser: &mut Browser, form: &str, fields: &[(&str, &str)]) {
-    for (name, value) in fields {
-        browser.value(&format!("{form}.elements[{}].value = {}", json!(name), json!(value)));
-    }
-    browser.value(&format!("{form}.requestSubmit()"));
 }
 
 #[test]
