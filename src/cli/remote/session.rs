@@ -107,13 +107,15 @@ fn end(socket: &Path, name: &str, yes: bool, json: bool) -> anyhow::Result<ExitC
         if !stdin().is_terminal() {
             bail!("{loss}; add --yes to delete the session anyway");
         }
-        if !confirm(&format!("{loss}. Delete the session?"))? {
+        if !confirm(&format!("{loss}, as would later ones. Delete the session?"))? {
             say("Nothing was changed.\n")?;
             return Ok(ExitCode::FAILURE);
         }
     }
 
-    let body = client::delete(socket, &format!("{path}?seen={count}"));
+    // Whoever has agreed to lose messages also loses those that arrive meanwhile. Nobody else loses any.
+    let has_agreed = yes || (count > 0 && !found.connected);
+    let body = client::delete(socket, &if has_agreed { path } else { format!("{path}?seen=0") });
     let body = body.map_err(|error| told("the session was not deleted", error))?;
     match read(&body)? {
         _ if json => output::show_json(&body)?,

@@ -25,8 +25,8 @@ const LINK_KEYS: &str = "s sort  / find  Enter details  r reconnect  p pause  q 
 pub enum TopAction {
     /// Ends a client's connection.
     Disconnect(String),
-    /// Ends the session of an offline client, with which this many messages were said to end.
-    End(String, u64),
+    /// Ends the session of an offline client.
+    End(String),
     /// Reconnects a bridge now.
     Retry(String),
 }

@@ -286,8 +286,8 @@ impl Source {
                 client::post(socket, &format!("/api/v1/clients/{}/disconnect", encode_segment(name))),
                 format!("{} is disconnected. It may reconnect at once.", plain(name, 60)),
             ),
-            TopAction::End(name, seen) => (
-                client::delete(socket, &format!("/api/v1/clients/{}?seen={seen}", encode_segment(name))),
+            TopAction::End(name) => (
+                client::delete(socket, &format!("/api/v1/clients/{}", encode_segment(name))),
                 format!("The session of {} is deleted.", plain(name, 60)),
             ),
             TopAction::Retry(link) => (

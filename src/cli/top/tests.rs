@@ -91,8 +91,8 @@ fn a_device_is_disconnected_only_after_a_yes() {
 
     app.press(Key::Down);
     app.press(Key::Char('d'));
-    assert!(text(&app.screen(80, 24)).contains("session of old-pump and 43 queued messages?"));
-    assert_eq!(app.press(Key::Char('y')), Step::Do(TopAction::End("old-pump".into(), 43)));
+    assert!(text(&app.screen(80, 24)).contains("session of old-pump, 43 queued messages and later ones?"));
+    assert_eq!(app.press(Key::Char('y')), Step::Do(TopAction::End("old-pump".into())));
 }
 
 #[test]

@@ -299,15 +299,14 @@ pub fn action(snapshot: &Snapshot, subject: &str, key: char) -> Option<(TopActio
     match (&snapshot.list, key) {
         (List::Devices(clients), 'd') => {
             let client = clients.iter().find(|client| client.client == subject)?;
-            let seen = client.ends_with_session();
-            let lost = counted(seen, "queued message", "queued messages");
+            let lost = counted(client.ends_with_session(), "queued message", "queued messages");
             if client.connected {
                 let session = if client.kept { "is kept".to_owned() } else { format!("ends, with {lost}") };
                 let question = format!("Disconnect {shown}? Its session {session}.");
                 return Some((TopAction::Disconnect(subject.to_owned()), question));
             }
-            let question = format!("Delete the session of {shown} and {lost}?");
-            Some((TopAction::End(subject.to_owned(), seen), question))
+            let question = format!("Delete the session of {shown}, {lost} and later ones?");
+            Some((TopAction::End(subject.to_owned()), question))
         }
         (List::Links, 'r') => Some((TopAction::Retry(subject.to_owned()), format!("Reconnect {shown} now?"))),
         _ => None,
