@@ -17,6 +17,7 @@ use tidegate_model::storage::Space;
 use tidegate_model::{Calendar, Message, MessageHead, Mono, Now, Qos, Wall, topic};
 
 use crate::dispatch::{Dispatcher, Timer};
+use crate::origin::MessageOrigin;
 
 const ROW_PREFIX: &[u8] = b"expected/";
 /// The time after which a state that found the disk full is tried again.
@@ -290,5 +291,5 @@ fn state_message(topic: &str, payload: &[u8], now: Now) -> Message {
 }
 
 fn publish(dispatcher: &mut Dispatcher, message: &Message, now: Now) -> Result<(), DiskFull> {
-    dispatcher.distribute(message, message.topic(), None, now).map(drop).map_err(|_| DiskFull)
+    dispatcher.distribute(message, message.topic(), MessageOrigin::Will, now).map(drop).map_err(|_| DiskFull)
 }

@@ -1,0 +1,174 @@
+//! Where a message comes from, and what that means if it finds no room.
+//!
+//! Whoever publishes or checks a message names its [`MessageOrigin`]. The functions here are the only ones that
+//! decide by it whether the message is rejected, dropped, or accepted beyond a limit. They are pure, and each
+//! names all origins, so that a new origin must be decided for each obstacle.
+//!
+//! Dead letters and what an operator moves are not routed, and have no origin: see `dispatch/named/transfer`.
+
+use tidegate_model::{Qos, SessionKey};
+
+use crate::dispatch::space::NoSpace;
+use crate::journal::Moment;
+use crate::queue::overflow::OverflowOutcome::{self, Accept, DropNew, DropOldest, Refuse};
+
+/// Where a message comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum MessageOrigin {
+    /// A client or an operator. It is told of a rejection, and keeps its message or its whole transaction.
+    Client(SessionKey),
+    /// A bridge. It keeps a rejected message with all behind it, so it must not wait for room that never comes.
+    Bridge(SessionKey),
+    /// A will, or another message whose publisher cannot be told of a rejection.
+    Will,
+    /// A retained message from Mosquitto's database. The import reports a rejection.
+    Import,
+    /// A prepared transaction that is checked for its commit. Its queues had room when it was prepared.
+    PreparedCheck,
+    /// A pack that is checked before it is unpacked. If it is rejected, all later packs of its site wait.
+    PackCheck(PackSender),
+    /// A transaction or a pack that has passed its check as a whole, and cannot be rejected any more.
+    Committed {
+        commit: Commit,
+        /// A queue that has accepted a part of the commit since then accepts the rest too.
+        since: Moment,
+    },
+}
+
+/// What is published in atomic steps.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Commit {
+    /// A transaction, with its client if that is known and still connected.
+    Transaction(Option<SessionKey>),
+    Pack(PackSender),
+}
+
+/// Who has brought a pack.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PackSender {
+    Client(SessionKey),
+    /// The pack's messages count as published here, so that the same bridge may forward them.
+    Bridge,
+    /// An operator has retried a dead letter that no client has published.
+    Operator,
+}
+
+/// One copy of a message, for which its queue or its disk has no room.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Excess {
+    /// What the queue's overflow policy does with the copy.
+    pub(crate) by_policy: OverflowOutcome,
+    /// Whether the copy has QoS 0, and is queued only because of `keep_qos0`.
+    pub(crate) is_kept: bool,
+    /// Whether the queue has accepted an earlier part of the same commit.
+    pub(crate) has_begun: bool,
+}
+
+/// The state of a queue whose `bytes_max` a message exceeds by itself.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Oversize {
+    /// Whether the queue is within its limits without the message.
+    pub(crate) is_within_limits: bool,
+    /// Whether no message waits, and a consumer would take this one at once.
+    pub(crate) is_taken_at_once: bool,
+}
+
+/// Why a message cannot be retained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NotRetained {
+    /// The limits of retained messages are reached. Room there may never come.
+    Limit,
+    /// Only the store is full, which gets room again automatically.
+    StoreFull,
+}
+
+impl MessageOrigin {
+    /// The session that counts as the publisher, for No Local and for statistics.
+    #[inline]
+    pub(crate) fn publisher(self) -> Option<SessionKey> {
+        match self {
+            Self::Client(key) | Self::Bridge(key) => Some(key),
+            Self::Will | Self::Import | Self::PreparedCheck => None,
+            Self::Committed { commit: Commit::Transaction(client), .. } => client,
+            Self::PackCheck(sender) | Self::Committed { commit: Commit::Pack(sender), .. } => sender.client(),
+        }
+    }
+
+    /// Decides on a copy whose queue is at its limit. `oversize` is given if the copy alone exceeds that limit.
+    pub(crate) fn at_queue_limit(self, copy: Excess, oversize: Option<Oversize>) -> OverflowOutcome {
+        match (self, copy.by_policy) {
+            // A queue may exceed its limits by one commit.
+            (Self::Committed { .. }, Refuse) => Accept,
+            (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
+            (_, Refuse) if copy.is_kept => DropNew,
+            (Self::Will | Self::PreparedCheck, Refuse) => DropNew,
+            // If the message joined beyond the limit, the queue would reject the local publishers of its topics.
+            (Self::Bridge(_), Refuse) if oversize.is_some() => DropNew,
+            // The queue would drop all that waits, and still exceed its limit.
+            (Self::Bridge(_), DropOldest) if oversize.is_some_and(|queue| !queue.is_taken_at_once) => DropNew,
+            // The site deletes what its receipt confirms, and room for this message never comes.
+            (Self::PackCheck(_), Refuse) if oversize.is_some_and(|queue| queue.is_within_limits) => Accept,
+            (Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_), by_policy)
+            | (Self::Will | Self::PreparedCheck | Self::Committed { .. }, by_policy) => by_policy,
+        }
+    }
+
+    /// Decides on a copy whose disk has no room, for the reason `cause`.
+    pub(crate) fn on_full_disk(self, copy: Excess, cause: NoSpace) -> OverflowOutcome {
+        match (self, copy.by_policy) {
+            (Self::Committed { .. }, Refuse) => Accept,
+            (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
+            (_, Refuse) if copy.is_kept => DropNew,
+            // A will is dropped at its topic's disk limit (`disk_part`), and rejected only by a full disk.
+            (Self::Will | Self::PreparedCheck, Refuse) if cause == NoSpace::Part => DropNew,
+            (Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_), by_policy)
+            | (Self::Will | Self::PreparedCheck | Self::Committed { .. }, by_policy) => by_policy,
+        }
+    }
+
+    /// Whether the message may use the reserve of a full disk, and is retained even by a full store.
+    #[inline]
+    pub(crate) fn may_use_reserve(self) -> bool {
+        match self {
+            Self::Will | Self::PreparedCheck => true,
+            Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_) => false,
+            Self::Committed { commit: Commit::Transaction(client), .. } => client.is_none(),
+            Self::Committed { commit: Commit::Pack(sender), .. } => sender.client().is_none(),
+        }
+    }
+
+    /// Whether a message is rejected if only stalled sessions would get it, and they miss it.
+    pub(crate) fn is_rejected_if_only_for_stalled(self, qos: Qos) -> bool {
+        match self {
+            // The message must not be acknowledged, and then be kept for nobody.
+            Self::Client(_) | Self::Import | Self::PackCheck(_) => qos != Qos::AtMostOnce,
+            // The commands for all other devices would wait behind the message.
+            Self::Bridge(_) => false,
+            Self::Will | Self::PreparedCheck | Self::Committed { .. } => false,
+        }
+    }
+
+    /// Whether a message that cannot be retained is rejected, rather than delivered without being retained.
+    pub(crate) fn is_rejected_if_not_retained(self, qos: Qos, cause: NotRetained) -> bool {
+        match (self, cause) {
+            (Self::Client(_) | Self::Bridge(_) | Self::PackCheck(_), NotRetained::StoreFull) => true,
+            // A message of QoS 0 would be lost, because its publisher is not told.
+            (Self::Client(_), NotRetained::Limit) => qos != Qos::AtMostOnce,
+            // All later messages would wait behind this one.
+            (Self::Bridge(_) | Self::PackCheck(_), NotRetained::Limit) => false,
+            (Self::Import, _) => true,
+            (Self::Will | Self::PreparedCheck | Self::Committed { .. }, _) => false,
+        }
+    }
+}
+
+impl PackSender {
+    /// The client that counts as the publisher of the pack's messages.
+    #[inline]
+    pub(crate) fn client(self) -> Option<SessionKey> {
+        match self {
+            Self::Client(key) => Some(key),
+            Self::Bridge | Self::Operator => None,
+        }
+    }
+}
