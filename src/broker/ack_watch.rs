@@ -16,7 +16,7 @@ use std::time::Duration;
 use tidegate_model::{ConnId, Mono, QueueKey, SessionKey};
 
 use crate::dispatch::delays::Delays;
-use crate::dispatch::session_queues::SessionQueues;
+use crate::session::queues::SessionQueues;
 
 const STALL: Duration = Duration::from_secs(60);
 /// Subscriptions are sampled this often, so that a delivery costs nothing here.

@@ -11,9 +11,9 @@ use tidegate_model::{Priority, SessionKey};
 use crate::Broker;
 use crate::dispatch::classes::is_memory;
 use crate::dispatch::observe::queues::QueueSummary;
-use crate::dispatch::publish::is_sys;
 use crate::queue::{Owner, Queue};
 use crate::session::Session;
+use crate::topics::is_sys;
 
 /// What the MQTT and STOMP clients have at the broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use tidegate_model::{DeliveryOptions, Message, QueueKey, SessionKey, Wall};
 
 use super::Dispatcher;
 use super::classes::is_memory;
-use super::placement::link_state;
+use crate::placement::link_state;
 use crate::queue::oldest::is_marked_as_copy;
 use crate::queue::window::Entry;
 use crate::queue::{Owner, Queue};

@@ -12,8 +12,8 @@ use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::storage::Space;
 use tidegate_model::varint::{put_bytes, take_bytes};
 
-use crate::dispatch::placement::bridge_of;
 use crate::journal::Journal;
+use crate::placement::bridge_of;
 use crate::session::Session;
 
 /// The most texts in a note. A longer note is ignored.

@@ -18,12 +18,12 @@ use tidegate_model::status::NoRule;
 use tidegate_model::{Now, Priority, Seq, SessionKey, SharedSort, topic};
 
 use super::{LinkSession, Links};
-use crate::dispatch::placement::bridge_name;
-use crate::dispatch::session_queues::SessionQueues;
 use crate::dispatch::{Dispatcher, Timer};
 use crate::operate::{Condition, PageReader};
+use crate::placement::bridge_name;
 use crate::queue::unmatched::OutFilters;
 use crate::queue::{Owner, QueueRef};
+use crate::session::queues::SessionQueues;
 
 /// The most removed filters that are recorded for a queue.
 const FILTERS_MAX: usize = 1024;

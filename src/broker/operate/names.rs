@@ -20,10 +20,10 @@ use tidegate_model::{GroupKey, Priority, QueueKey, SessionKey, SharedSort};
 
 use super::OperateError;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::session_queues::SessionQueues;
 use crate::queue::Load;
 use crate::queue::group::table::Groups;
 use crate::queue::table::Queues;
+use crate::session::queues::SessionQueues;
 
 /// The queues that an operator works on, in the order in which a bridge sends them.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use tidegate_model::{ConnId, DeliveryOptions, Message, MessageHead, Now, Qos, Se
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::publish::is_sys;
+use crate::topics::is_sys;
 
 /// Subscriptions that wait for their first values; more get them with the next interval.
 const ASKS_MAX: usize = 256;

@@ -17,8 +17,8 @@ use super::bridge::{Bridge, Link, Target};
 use super::gaps::{CentralId, Change};
 use super::rule_change::RuleChange;
 use super::{Context, RetainedSync, rows};
-use crate::dispatch::placement::bridge_name;
 use crate::journal::Journal;
+use crate::placement::bridge_name;
 
 /// Central brokers of a bridge that are remembered while no link uses them.
 const UNUSED_CENTRALS_MAX: usize = 32;

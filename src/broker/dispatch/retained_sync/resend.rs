@@ -19,8 +19,8 @@ use tidegate_model::{Message, MessageHead, Mono, Priority, Qos, Seq, SessionKey,
 use super::bridge::Bridge;
 use super::gaps::CentralId;
 use super::{Context, LinkAt, RetainedSync};
-use crate::dispatch::session_queues::SessionQueues;
 use crate::queue::QueueRef;
+use crate::session::queues::SessionQueues;
 
 /// The pause between two portions of retained values that a link resends.
 const SLICE_PAUSE_MILLIS: u64 = 200;

@@ -27,8 +27,8 @@ use tidegate_model::status::{BrokerShare, UpstreamsStatus};
 use tidegate_model::{Calendar, Mono, Now, Priority, SessionKey, Wall};
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::placement::{Placement, queue_of};
-use crate::dispatch::session_queues::SessionQueues;
+use crate::placement::{Placement, queue_of};
+use crate::session::queues::SessionQueues;
 use crate::session::table::Sessions;
 use offline::Offline;
 use row::ShardingState;

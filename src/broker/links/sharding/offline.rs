@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use tidegate_model::{Mono, Now, Priority, SessionKey, Wall};
 
 use super::ShardedBridge;
-use crate::dispatch::placement::link_state;
-use crate::dispatch::session_queues::SessionQueues;
+use crate::placement::link_state;
 use crate::router::Retained;
+use crate::session::queues::SessionQueues;
 use crate::session::table::Sessions;
 
 /// The offline links for which messages wait.

@@ -92,31 +92,31 @@ impl Placements {
     /// Whether a message on `topic` belongs to the priority and central broker that `share` describes, rather
     /// than to another queue of the bridge. `was_high`: the message came in a pack with high priority.
     #[inline(never)]
-    pub(super) fn may_join(&self, share: &Share, topic: &str, was_high: bool, sessions: &Sessions) -> bool {
+    pub(crate) fn may_join(&self, share: &Share, topic: &str, was_high: bool, sessions: &Sessions) -> bool {
         let main = sessions.get(share.main_session).and_then(|session| session.share());
         share.has(topic, main.is_some_and(|share| share.leads), was_high)
             && share.upstreams.is_none_or(|at| self.0[at].owner(topic) == Some(share.main_session))
     }
 
     /// Whether the named queue with this `topic` belongs to the central broker that `share` describes.
-    pub(super) fn is_shard_of(&self, share: &Share, topic: &str) -> bool {
+    pub(crate) fn is_shard_of(&self, share: &Share, topic: &str) -> bool {
         let placement = share.upstreams.and_then(|at| self.0.get(at));
         placement.is_none_or(|placement| placement.owner(topic) == Some(share.main_session))
     }
 
     /// The central brokers among which the bridge divides its topics now. `None`: the bridge has only one.
-    pub(super) fn list_in_force(&self, bridge: &str) -> Option<&BrokerList> {
+    pub(crate) fn list_in_force(&self, bridge: &str) -> Option<&BrokerList> {
         self.of(bridge).map(|placement| &placement.list)
     }
 
     /// The client identifier of the link that gets a topic. `None`: the bridge has one broker.
-    pub(super) fn link_for<'a>(&self, bridge: &str, topic: &str, sessions: &'a Sessions) -> Option<&'a str> {
+    pub(crate) fn link_for<'a>(&self, bridge: &str, topic: &str, sessions: &'a Sessions) -> Option<&'a str> {
         Some(sessions.get(self.of(bridge)?.owner(topic)?)?.client_id())
     }
 
     /// Whether an earlier `list` of central brokers assigned `topic` to the same broker as now. `brokers` is
     /// that list prepared for lookups. An empty list stands for a bridge with one broker.
-    pub(super) fn had_same_link(
+    pub(crate) fn had_same_link(
         &self,
         bridge: &str,
         list: &BrokerList,
@@ -145,7 +145,7 @@ impl Sessions {
 
     /// Whether the session `publisher` is `key`, or belongs to the same bridge.
     #[inline]
-    pub(super) fn is_same_client(&self, publisher: Option<SessionKey>, key: SessionKey) -> bool {
+    pub(crate) fn is_same_client(&self, publisher: Option<SessionKey>, key: SessionKey) -> bool {
         let Some(publisher) = publisher else { return false };
         publisher == key || self[key].share().is_some_and(|share| self.is_of_same_bridge(publisher, share))
     }
