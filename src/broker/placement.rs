@@ -18,12 +18,12 @@ use tidegate_model::link::sharding::{BrokerList, ShardingConfig};
 use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::{Priority, SessionKey, Wall};
 
-use crate::router::Retained;
+use crate::router::RetainedTable;
 use crate::session::share::Share;
 use crate::session::table::Sessions;
 
 /// Whether the session's link is up, and since when. `None`: it has not said.
-pub(crate) fn link_state(client_id: &str, values: &Retained) -> Option<(bool, Wall)> {
+pub(crate) fn link_state(client_id: &str, values: &RetainedTable) -> Option<(bool, Wall)> {
     let (link, _) = Priority::split(client_id)?;
     let state = values.get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
     Some((state.payload() == b"1", state.published()))

@@ -8,7 +8,7 @@ use crate::router::RetainedSlice;
 
 impl Broker {
     /// A slice of the retained messages that `filter` matches, after the topic `after`. More may follow even
-    /// if the slice is empty: see [`Retained::matching_after`](crate::router::Retained::matching_after).
+    /// if the slice is empty: see [`RetainedTable::matching_after`](crate::router::RetainedTable::matching_after).
     ///
     /// # Errors
     /// If `filter` is not a valid topic filter.

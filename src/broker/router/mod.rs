@@ -30,7 +30,7 @@ use tidegate_model::{GroupKey, Qos, SessionKey, SubscribeOptions, topic};
 use cache::Cache;
 use trie::{Inserted, Trie};
 
-pub use retained::{Retained, RetainedLimit, RetainedSlice, SetOutcome};
+pub use retained::{RetainedLimit, RetainedSlice, RetainedTable, SetOutcome};
 
 /// The most topics whose routes are cached.
 pub(crate) const ROUTE_CACHE_TOPICS_MAX: usize = 16_384;

@@ -12,7 +12,7 @@ use tidegate_model::{Mono, Now, Priority, SessionKey, Wall};
 
 use super::ShardedBridge;
 use crate::placement::link_state;
-use crate::router::Retained;
+use crate::router::RetainedTable;
 use crate::session::queues::SessionQueues;
 use crate::session::table::Sessions;
 
@@ -38,7 +38,12 @@ impl Offline {
 }
 
 impl ShardedBridge {
-    pub(super) fn find_offline(&self, tables: SessionQueues<'_>, values: &Retained, now: Now) -> Offline {
+    pub(super) fn find_offline(
+        &self,
+        tables: SessionQueues<'_>,
+        values: &RetainedTable,
+        now: Now,
+    ) -> Offline {
         let mut offline = Offline { checked_at: Some(now.mono), ..Offline::default() };
         let pause = self.offline.checked_at.map_or(0, |at| now.mono.millis_since(at));
         let state_of = |key: &SessionKey| link_state(tables.session(*key).client_id(), values);
