@@ -18,7 +18,7 @@ use tidegate_model::link::sharding::{BrokerList, ShardingConfig};
 use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::{Priority, SessionKey, Wall};
 
-use crate::router::RetainedTable;
+use crate::retained::table::RetainedTable;
 use crate::session::share::Share;
 use crate::session::table::Sessions;
 

@@ -4,11 +4,11 @@ use tidegate_model::Now;
 
 use crate::Broker;
 use crate::dispatch::observe::tap::{WatchError, message_filter};
-use crate::router::RetainedSlice;
+use crate::retained::table::RetainedSlice;
 
 impl Broker {
     /// A slice of the retained messages that `filter` matches, after the topic `after`. More may follow even
-    /// if the slice is empty: see [`RetainedTable::matching_after`](crate::router::RetainedTable::matching_after).
+    /// if the slice is empty: see [`RetainedTable::matching_after`](crate::retained::table::RetainedTable::matching_after).
     ///
     /// # Errors
     /// If `filter` is not a valid topic filter.

@@ -1,4 +1,4 @@
-//! Routing: which sinks want a message on a topic, and the retained messages.
+//! Routing: which sinks want a message on a topic.
 //!
 //! A *sink* is what a matching message is put into: a session, or the group of a shared subscription. The
 //! [`Router`] holds every subscription in a trie and the routes of the topics published lately in a cache, so
@@ -14,7 +14,6 @@
 mod cache;
 mod node;
 mod nodes;
-mod retained;
 #[cfg(test)]
 mod tests;
 mod trie;
@@ -29,8 +28,6 @@ use tidegate_model::{GroupKey, Qos, SessionKey, SubscribeOptions, topic};
 
 use cache::Cache;
 use trie::{Inserted, Trie};
-
-pub use retained::{RetainedLimit, RetainedSlice, RetainedTable, SetOutcome};
 
 /// The most topics whose routes are cached.
 pub(crate) const ROUTE_CACHE_TOPICS_MAX: usize = 16_384;
@@ -348,7 +345,7 @@ fn grant_of<'a>(subscriptions: impl Iterator<Item = &'a Terms>) -> Grant {
 
 /// Makes room for one more entry and grows by a quarter, where `Vec` would double: the large tables of the
 /// router are most of its memory.
-fn reserve_one<T>(entries: &mut Vec<T>) {
+pub(crate) fn reserve_one<T>(entries: &mut Vec<T>) {
     if entries.len() == entries.capacity() {
         entries.reserve_exact(entries.len() / 4 + 8);
     }

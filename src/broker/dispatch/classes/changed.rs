@@ -11,7 +11,8 @@ use tidegate_model::storage::{Row, Space};
 use super::{Classes, is_memory_rule};
 use crate::journal::Journal;
 use crate::queue::table::Queues;
-use crate::router::{RetainedTable, Router};
+use crate::retained::table::RetainedTable;
+use crate::router::Router;
 use crate::session::table::Sessions;
 
 /// The most retained messages that one lookup returns while stored values of `memory` topics are deleted.

@@ -12,7 +12,7 @@ use tidegate_model::{Mono, Now, Priority, SessionKey, Wall};
 
 use super::ShardedBridge;
 use crate::placement::link_state;
-use crate::router::RetainedTable;
+use crate::retained::table::RetainedTable;
 use crate::session::queues::SessionQueues;
 use crate::session::table::Sessions;
 

@@ -23,9 +23,10 @@ use std::ops::Bound;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 use memchr::memchr;
+use tidegate_model::memory::heap_bytes;
 use tidegate_model::{BrokerConfig, Message, Wall, topic};
 
-use super::{heap_bytes, reserve_one};
+use crate::router::reserve_one;
 
 /// The most topics that one call of [`RetainedTable::matching_after`] examines, whether they match or not.
 pub(crate) const RETAINED_SCAN_STEPS_MAX: usize = 1024;
