@@ -13,7 +13,6 @@ use crate::dispatch::classes::is_memory;
 use crate::dispatch::observe::queues::QueueSummary;
 use crate::queue::{Owner, Queue};
 use crate::session::Session;
-use crate::topics::is_sys;
 
 /// What the MQTT and STOMP clients have at the broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,9 +58,8 @@ impl Broker {
             }
         }
 
-        let retained = self.dispatcher.retained_values();
-        let own = retained.iter_after(Some("$SYS/")).take_while(|message| is_sys(message.topic()));
-        census.retained = (retained.len() - own.count()) as u64;
+        let retained = &self.dispatcher.retained;
+        census.retained = (retained.usage().messages - retained.sys_count()) as u64;
         census
     }
 

@@ -13,21 +13,13 @@
 
 use std::cell::RefCell;
 
+use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::link::placement::Brokers;
 use tidegate_model::link::sharding::{BrokerList, ShardingConfig};
-use tidegate_model::link::{LINK_PREFIX, state_topic};
-use tidegate_model::{Priority, SessionKey, Wall};
+use tidegate_model::{Priority, SessionKey};
 
-use crate::retained::table::RetainedTable;
 use crate::session::share::Share;
 use crate::session::table::Sessions;
-
-/// Whether the session's link is up, and since when. `None`: it has not said.
-pub(crate) fn link_state(client_id: &str, values: &RetainedTable) -> Option<(bool, Wall)> {
-    let (link, _) = Priority::split(client_id)?;
-    let state = values.get(&state_topic(link.strip_prefix(LINK_PREFIX)?))?;
-    Some((state.payload() == b"1", state.published()))
-}
 
 /// How each bridge with several central brokers divides the topics among them. `Share::upstreams` is the
 /// index.

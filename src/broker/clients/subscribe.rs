@@ -82,7 +82,7 @@ impl Broker {
         if group.is_none() && wants_retained {
             let ids = id.map(|id| [id].into());
             self.operate.sys.request_values(&self.dispatcher, key, &filter.filter, ids.clone());
-            if !self.dispatcher.retained_values().is_empty() {
+            if !self.dispatcher.retained.is_empty() {
                 let filter = (*filter.filter).into();
                 let qos = asked.options.qos;
                 self.dispatcher.sessions[key].plan_retained(RetainedJob { filter, after: None, qos, ids });

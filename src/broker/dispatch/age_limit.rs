@@ -18,7 +18,6 @@ use tidegate_model::{DeliveryOptions, Message, QueueKey, SessionKey, Wall};
 
 use super::Dispatcher;
 use super::classes::is_memory;
-use crate::placement::link_state;
 use crate::queue::oldest::is_marked_as_copy;
 use crate::queue::window::Entry;
 use crate::queue::{Owner, Queue};
@@ -106,7 +105,7 @@ impl Dispatcher {
             is_marked_as_copy(options)
         } else {
             // With Retain As Published a publication looks like a copy. It counts as one until it is replaced.
-            self.retained.values().get(message.topic()).is_some_and(|value| {
+            self.retained.get(message.topic()).is_some_and(|value| {
                 value.published() == message.published() && value.payload() == message.payload()
             })
         };
@@ -118,7 +117,7 @@ impl Dispatcher {
         if session.conn().is_none() {
             return Some(session.disconnected());
         }
-        let (is_up, since) = link_state(session.client_id(), self.retained.values())?;
+        let (is_up, since) = self.retained.link_state(session.client_id())?;
         (!is_up).then_some(since)
     }
 }

@@ -225,7 +225,7 @@ impl Device {
 
         if retained(dispatcher, topic) != Some(payload) {
             let message = state_message(topic, payload, now);
-            if self.unretained != Some(payload) || dispatcher.retained_values().has_room_for(&message) {
+            if self.unretained != Some(payload) || dispatcher.retained.lack_for(&message).is_none() {
                 publish(dispatcher, &message, now)?;
             }
         }
@@ -281,7 +281,7 @@ impl Device {
 
 /// The payload of the topic's retained message.
 fn retained<'a>(dispatcher: &'a Dispatcher, topic: &str) -> Option<&'a [u8]> {
-    dispatcher.retained_values().get(topic).map(Message::payload)
+    dispatcher.retained.get(topic).map(Message::payload)
 }
 
 fn state_message(topic: &str, payload: &[u8], now: Now) -> Message {

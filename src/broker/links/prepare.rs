@@ -63,7 +63,7 @@ impl Broker {
         now: Now,
     ) {
         self.links.sharding.configure(&mut self.dispatcher, sharding, now);
-        self.dispatcher.with_retained_sync(now, |sync, cx| sync.configure(retained, cx));
+        self.dispatcher.with_retained(now, |part, cx| part.configure(retained, cx));
     }
 
     /// Compares the session's subscriptions with the rules of `links`, before they are replaced. If messages

@@ -4,11 +4,11 @@ use tidegate_model::Now;
 
 use crate::Broker;
 use crate::dispatch::observe::tap::{WatchError, message_filter};
-use crate::retained::table::RetainedSlice;
+use crate::retained::RetainedSlice;
 
 impl Broker {
     /// A slice of the retained messages that `filter` matches, after the topic `after`. More may follow even
-    /// if the slice is empty: see [`RetainedTable::matching_after`](crate::retained::table::RetainedTable::matching_after).
+    /// if the slice is empty.
     ///
     /// # Errors
     /// If `filter` is not a valid topic filter.
@@ -20,7 +20,7 @@ impl Broker {
         now: Now,
     ) -> Result<RetainedSlice, WatchError> {
         let filter = message_filter(filter, &self.dispatcher.limits)?;
-        let mut slice = self.dispatcher.retained_values().matching_after(&filter, after, messages_max.max(1));
+        let mut slice = self.dispatcher.retained.matching_after(&filter, after, messages_max.max(1));
         slice.messages.retain(|message| !message.is_expired(&self.dispatcher.calendar, now.wall));
         Ok(slice)
     }

@@ -132,8 +132,8 @@ impl Broker {
             transactions_prepared: self.transactions.prepared_count(),
             transaction_memory: self.transactions.memory_bytes(),
             transaction_disk_bytes: self.transactions.disk_bytes(),
-            retained: self.dispatcher.retained_values().len(),
-            retained_bytes: self.dispatcher.retained_values().bytes(),
+            retained: self.dispatcher.retained.usage().messages,
+            retained_bytes: self.dispatcher.retained.usage().bytes,
             queued: self.dispatcher.queues.iter().map(|(_, queue)| queue.messages()).sum(),
             queued_bytes: self.dispatcher.queues.iter().map(|(_, queue)| queue.bytes()).sum(),
             queue_memory: self.dispatcher.budget.used(),
@@ -145,12 +145,12 @@ impl Broker {
 
     /// The retained messages that count against `retained_messages_max`.
     pub fn counted_retained_messages(&self) -> u64 {
-        self.dispatcher.retained_values().counted_messages() as u64
+        self.dispatcher.retained.usage().counted_messages as u64
     }
 
     /// The bytes that count against `retained_bytes_max`.
     pub fn counted_retained_bytes(&self) -> u64 {
-        self.dispatcher.retained_values().counted_bytes()
+        self.dispatcher.retained.usage().counted_bytes
     }
 
     /// The broker's part of a status, without queues and bridges. `store` is the store's part.

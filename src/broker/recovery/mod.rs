@@ -7,12 +7,11 @@
 pub(crate) mod owners;
 mod salvage;
 
-use bytes::Bytes;
 use tidegate_model::message::BadRecord;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::{FROM_BACKUP_KEY, RecoveredQueue, Row, SALVAGE_KEY, Space};
 use tidegate_model::topic::Filter;
-use tidegate_model::{Message, Now, QueueId, QueueKey, Recovered, SharedSort};
+use tidegate_model::{Now, QueueId, QueueKey, Recovered, SharedSort};
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;
@@ -85,7 +84,7 @@ impl Broker {
             self.restore_row(&owners, Space::InboundQos2, &key, &[], now)?;
         }
         if recovered.is_from_backup || salvage.is_some() {
-            self.dispatcher.with_retained_sync(now, |sync, cx| sync.note_lost_history(cx));
+            self.dispatcher.with_retained(now, |retained, cx| retained.note_lost_history(cx));
         }
         if recovered.is_from_backup {
             self.dispatcher.journal.delete(Space::Broker, FROM_BACKUP_KEY.into());
@@ -146,7 +145,10 @@ impl Broker {
                 }
             }
             Space::Retained => {
-                self.dispatcher.restore_retained(Message::decode(&Bytes::copy_from_slice(value))?, now);
+                if !self.dispatcher.retained.restore_message(value, now)? {
+                    self.dispatcher.stats.retained_refused += 1;
+                    self.dispatcher.stats.retained_unloaded += 1;
+                }
             }
             Space::Will => self.wills.restore(&mut self.dispatcher, text(space, key)?, value, now)?,
             Space::Decided => self.transactions.restore_decision(key, value)?,
@@ -157,8 +159,7 @@ impl Broker {
                 self.wills.restore_owner(&mut self.dispatcher, key, value);
                 self.transactions.restore_owner(key, value);
                 self.links.sharding.restore(key, value);
-                self.dispatcher.restore_unretained(key, value, now);
-                self.dispatcher.with_retained_sync(now, |sync, _| sync.restore(key, value));
+                self.dispatcher.with_retained(now, |retained, cx| retained.restore_row(key, value, cx));
                 let Dispatcher { groups, queues, limits, journal, pools, .. } = &mut self.dispatcher;
                 let session_of = |number| owners.session_of(number);
                 self.durable_subscriptions.restore(key, value, session_of, journal, &pools.subscriptions);

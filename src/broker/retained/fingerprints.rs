@@ -24,7 +24,7 @@ const FINGERPRINTS_MAX: usize = 16_384;
 
 /// The fingerprint of the last message on each topic that has one.
 #[derive(Debug, Default)]
-pub(crate) struct Fingerprints {
+pub(super) struct Fingerprints {
     by_topic: BTreeMap<u64, Fingerprint>,
 }
 
@@ -36,7 +36,7 @@ struct Fingerprint {
 
 impl Fingerprints {
     /// Whether the message equals the last one on its topic, which had not expired when this one came.
-    pub(crate) fn contains(&self, message: &Message) -> bool {
+    pub(super) fn contains(&self, message: &Message) -> bool {
         self.by_topic.get(&fnv(message.topic_bytes())).is_some_and(|known| {
             known.expires.is_none_or(|at| at > message.published())
                 && expire_alike(known.expires, message.expires())
@@ -45,7 +45,7 @@ impl Fingerprints {
     }
 
     /// Makes the message the last one on its topic. Unless `is_stored`, that lasts only until a restart.
-    pub(crate) fn insert(&mut self, message: &Message, is_stored: bool, journal: &mut Journal) {
+    pub(super) fn insert(&mut self, message: &Message, is_stored: bool, journal: &mut Journal) {
         let topic = fnv(message.topic_bytes());
         if !self.by_topic.contains_key(&topic) && self.by_topic.len() >= FINGERPRINTS_MAX {
             // The next hash is a random choice. A replay of a few more topics thus repeats only a few messages.
@@ -66,14 +66,14 @@ impl Fingerprints {
 
     /// Forgets the topic's fingerprint, because a newer message has come.
     #[inline]
-    pub(crate) fn remove(&mut self, topic: &str, journal: &mut Journal) {
+    pub(super) fn remove(&mut self, topic: &str, journal: &mut Journal) {
         if !self.by_topic.is_empty() {
             self.remove_hash(fnv(topic.as_bytes()), journal);
         }
     }
 
     /// Restores a row of [`Space::Broker`], if it is a fingerprint.
-    pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
+    pub(super) fn restore(&mut self, key: &[u8], value: &[u8]) {
         let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
         if let Some(topic) = key.strip_prefix(ROW).and_then(number)
             && let Some((content, expires)) = value.split_first_chunk()

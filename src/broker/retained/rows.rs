@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tidegate_model::storage::Space;
-use tidegate_model::{BrokerConfig, Message, Mono, Now, Qos, Wall, topic};
+use tidegate_model::{BrokerConfig, Message, Mono, Now, Qos, Wall};
 
 use super::table::{RetainedTable, SetOutcome};
 use crate::journal::{Journal, Moment};
@@ -20,7 +20,7 @@ const SENSOR_INTERVAL_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The retained message of each topic, kept in memory and written to the store.
 #[derive(Debug)]
-pub(crate) struct Rows {
+pub(super) struct Rows {
     values: RetainedTable,
     /// See [`BrokerConfig::retainable_bytes_max`].
     stored_bytes_max: u64,
@@ -33,7 +33,7 @@ pub(crate) struct Rows {
 
 /// Whether and when a retained value is written to the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Write {
+pub(super) enum Write {
     Never,
     Now,
     /// The write is deferred if the message has QoS 0 and its topic changes often.
@@ -43,7 +43,7 @@ pub(crate) enum Write {
 }
 
 impl Rows {
-    pub(crate) fn new(limits: &BrokerConfig) -> Self {
+    pub(super) fn new(limits: &BrokerConfig) -> Self {
         Self {
             values: RetainedTable::new(limits),
             stored_bytes_max: limits.retainable_bytes_max(),
@@ -53,29 +53,22 @@ impl Rows {
         }
     }
 
-    pub(crate) fn values(&self) -> &RetainedTable {
+    pub(super) fn values(&self) -> &RetainedTable {
         &self.values
     }
 
     #[inline]
-    pub(crate) fn next_expiry(&self) -> Option<Mono> {
+    pub(super) fn next_expiry(&self) -> Option<Mono> {
         self.next_expiry
     }
 
-    /// Whether there is room to retain the message. Always true for one that sets no retained value.
-    /// `finds_full` says that the value would be stored, and the store is full.
-    pub(crate) fn has_room_for(&self, message: &Message, finds_full: bool) -> bool {
-        let is_value = message.retain() && !message.payload().is_empty() && !topic::is_queue(message.topic());
-        !is_value || (!finds_full && self.values.has_room_for(message) && !self.is_too_large(message))
-    }
-
     /// See [`RetainedTable::exempt`].
-    pub(crate) fn exempt(&mut self, topic: &str) {
+    pub(super) fn exempt(&mut self, topic: &str) {
         self.values.exempt(topic);
     }
 
     /// Restores the [`INCOMPLETE_ROW`], and ignores any other row. The first start that meets it adds the time.
-    pub(crate) fn restore_incomplete(&mut self, key: &[u8], value: &[u8], journal: &mut Journal, now: Wall) {
+    pub(super) fn restore_incomplete(&mut self, key: &[u8], value: &[u8], journal: &mut Journal, now: Wall) {
         if key != INCOMPLETE_ROW {
             return;
         }
@@ -89,7 +82,7 @@ impl Rows {
 
     /// Deletes the topic's row, in case the start has left it unloaded. Nobody is served that row, so the write
     /// is deferred: a sensor would otherwise cost a commit for each reading.
-    pub(crate) fn remove_unloaded(&mut self, topic: &str, journal: &mut Journal, now: Mono) {
+    pub(super) fn remove_unloaded(&mut self, topic: &str, journal: &mut Journal, now: Mono) {
         if self.store_has_more {
             journal.defer_rows(now);
             journal.put_latest(Space::Retained, topic.as_bytes().into(), None);
@@ -97,7 +90,7 @@ impl Rows {
     }
 
     /// Makes the message its topic's retained value. Returns `false` if there is no room for it.
-    pub(crate) fn set(&mut self, message: &Message, write: Write, journal: &mut Journal, now: Now) -> bool {
+    pub(super) fn set(&mut self, message: &Message, write: Write, journal: &mut Journal, now: Now) -> bool {
         let age = |last: &Message| Duration::from_millis(message.published().millis_since(last.published()));
         // Sensors that retain each reading with QoS 0, as ESPHome does, would otherwise wear the card with
         // commits that nobody waits for.
@@ -131,7 +124,7 @@ impl Rows {
     }
 
     /// Removes the topic's retained value. Returns whether that needs a disk write.
-    pub(crate) fn remove(&mut self, topic: &str, is_stored: bool, journal: &mut Journal) -> bool {
+    pub(super) fn remove(&mut self, topic: &str, is_stored: bool, journal: &mut Journal) -> bool {
         let existed = self.values.remove(topic).is_some();
         // The store may have a value that memory lacks: it found no room, or its deletion is not durable yet.
         let has_row = is_stored && (existed || self.store_has_more || !journal.is_durable(self.changed_at));
@@ -143,7 +136,7 @@ impl Rows {
     }
 
     /// Restores a value that was read from the store. Returns whether there was room for it.
-    pub(crate) fn restore(&mut self, message: Message, now: Now) -> bool {
+    pub(super) fn restore(&mut self, message: Message, now: Now) -> bool {
         let has_room = !matches!(self.values.restore(message), SetOutcome::Refused(_));
         if !has_room {
             self.store_has_more = true;
@@ -154,14 +147,14 @@ impl Rows {
     }
 
     /// Removes up to [`EXPIRED_PER_TURN_MAX`] expired values, and returns their topics. Their rows stay.
-    pub(crate) fn expire(&mut self, now: Now) -> Vec<Box<str>> {
+    pub(super) fn expire(&mut self, now: Now) -> Vec<Box<str>> {
         let topics = self.values.expire(now.wall, EXPIRED_PER_TURN_MAX);
         self.plan_expiry(now);
         topics
     }
 
     /// Whether the store cannot retain a message of this size, however much room it has.
-    pub(crate) fn is_too_large(&self, message: &Message) -> bool {
+    pub(super) fn is_too_large(&self, message: &Message) -> bool {
         u64::from(message.size()) > self.stored_bytes_max
     }
 

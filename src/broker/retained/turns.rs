@@ -17,7 +17,7 @@ const STORE_QUEUE_PART: u64 = 4;
 
 /// The sessions that are ready for a slice, in the order of their turns.
 #[derive(Debug)]
-pub(crate) struct Turns {
+pub(super) struct Turns {
     ready: VecDeque<SessionKey>,
     /// The sessions whose turn has come during the pause, and whose slices are stored.
     paused: VecDeque<SessionKey>,
@@ -29,7 +29,7 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    pub(crate) fn new(limits: &BrokerConfig) -> Self {
+    pub(super) fn new(limits: &BrokerConfig) -> Self {
         let stored_bytes_max = limits.store_queue_bytes_max / STORE_QUEUE_PART;
         Self {
             ready: VecDeque::new(),
@@ -40,13 +40,13 @@ impl Turns {
         }
     }
 
-    pub(crate) fn push(&mut self, key: SessionKey) {
+    pub(super) fn push(&mut self, key: SessionKey) {
         self.ready.push_back(key);
     }
 
     /// Whether a session would get a slice after [`end_due_pause`](Self::end_due_pause).
     #[inline]
-    pub(crate) fn is_due(&self, journal: &Journal) -> bool {
+    pub(super) fn is_due(&self, journal: &Journal) -> bool {
         let is_pause_over = || self.paused_until.is_none_or(|moment| journal.is_durable(moment));
         !self.ready.is_empty() || (!self.paused.is_empty() && is_pause_over())
     }
@@ -54,7 +54,7 @@ impl Turns {
     /// Takes the session whose turn it is. During a pause, each session that `needs_disk` keeps its turn
     /// for later.
     #[inline]
-    pub(crate) fn pop(&mut self, needs_disk: impl Fn(SessionKey) -> bool) -> Option<SessionKey> {
+    pub(super) fn pop(&mut self, needs_disk: impl Fn(SessionKey) -> bool) -> Option<SessionKey> {
         if self.paused_until.is_none() {
             return self.paused.pop_front().or_else(|| self.ready.pop_front());
         }
@@ -69,7 +69,7 @@ impl Turns {
     }
 
     /// Counts the `bytes` that a slice has added to the store's queue. At the bound, starts a commit and pauses.
-    pub(crate) fn count_stored(&mut self, bytes: u64, journal: &mut Journal) {
+    pub(super) fn count_stored(&mut self, bytes: u64, journal: &mut Journal) {
         self.stored_bytes += bytes;
         if self.stored_bytes > self.stored_bytes_max {
             self.stored_bytes = 0;
@@ -79,7 +79,7 @@ impl Turns {
 
     /// Ends the pause if its commit is durable.
     #[inline]
-    pub(crate) fn end_due_pause(&mut self, journal: &Journal) {
+    pub(super) fn end_due_pause(&mut self, journal: &Journal) {
         self.paused_until.take_if(|moment| journal.is_durable(*moment));
     }
 }

@@ -13,7 +13,8 @@ use tidegate_model::pack::{self, Outcome, Receipt, Sequence};
 use tidegate_model::{ClientEvent, Mono, Now, SessionKey};
 
 use super::receipts::message_of;
-use crate::dispatch::{Dispatcher, Handover, Timer};
+use crate::dispatch::{Dispatcher, Timer};
+use crate::retained::Handover;
 
 /// Time between two checks of whether a gateway that has stopped packing can get its final receipt.
 const CHECK_MILLIS: u64 = 500;
@@ -67,7 +68,7 @@ impl LastPacks {
         self.waiting.retain(|topic, Waiting { sequence, bridge, handover }| {
             let Some(key) = dispatcher.sessions.of_client(bridge) else { return false };
             let Some(parent) = pack::parent(topic) else { return false };
-            if !dispatcher.with_retained_sync(now, |sync, cx| sync.hand_over(handover, key, parent, cx)) {
+            if !dispatcher.with_retained(now, |retained, cx| retained.hand_over(handover, key, parent, cx)) {
                 return true;
             }
             let receipt = message_of(topic, &Receipt::new(*sequence, Outcome::Taken(Vec::new())), now.wall);

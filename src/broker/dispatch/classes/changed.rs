@@ -11,7 +11,7 @@ use tidegate_model::storage::{Row, Space};
 use super::{Classes, is_memory_rule};
 use crate::journal::Journal;
 use crate::queue::table::Queues;
-use crate::retained::table::RetainedTable;
+use crate::retained::Retained;
 use crate::router::Router;
 use crate::session::table::Sessions;
 
@@ -52,12 +52,7 @@ impl Classes {
 
     /// Deletes from the store the retained values of topics that now have the durability `memory`. The values
     /// stay in memory until this process ends.
-    pub(crate) fn forget_stored_values(
-        &self,
-        values: &RetainedTable,
-        router: &mut Router,
-        journal: &mut Journal,
-    ) {
+    pub(crate) fn forget_stored_values(&self, values: &Retained, router: &mut Router, journal: &mut Journal) {
         for rule in self.rules.iter().filter(|rule| is_memory_rule(rule)) {
             let mut after: Option<Box<str>> = None;
             loop {

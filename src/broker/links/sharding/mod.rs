@@ -174,7 +174,7 @@ impl Sharding {
 
     fn check(&mut self, dispatcher: &mut Dispatcher, at: usize, now: Now) {
         let bridge = &mut self.running[at];
-        bridge.offline = bridge.find_offline(dispatcher.session_queues(), dispatcher.retained_values(), now);
+        bridge.offline = bridge.find_offline(dispatcher.session_queues(), &dispatcher.retained, now);
         self.advance(dispatcher, at, now);
     }
 

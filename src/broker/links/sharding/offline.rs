@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use tidegate_model::{Mono, Now, Priority, SessionKey, Wall};
 
 use super::ShardedBridge;
-use crate::placement::link_state;
-use crate::retained::table::RetainedTable;
+use crate::retained::Retained;
 use crate::session::queues::SessionQueues;
 use crate::session::table::Sessions;
 
@@ -38,15 +37,10 @@ impl Offline {
 }
 
 impl ShardedBridge {
-    pub(super) fn find_offline(
-        &self,
-        tables: SessionQueues<'_>,
-        values: &RetainedTable,
-        now: Now,
-    ) -> Offline {
+    pub(super) fn find_offline(&self, tables: SessionQueues<'_>, retained: &Retained, now: Now) -> Offline {
         let mut offline = Offline { checked_at: Some(now.mono), ..Offline::default() };
         let pause = self.offline.checked_at.map_or(0, |at| now.mono.millis_since(at));
-        let state_of = |key: &SessionKey| link_state(tables.session(*key).client_id(), values);
+        let state_of = |key: &SessionKey| retained.link_state(tables.session(*key).client_id());
         let up = self.members.iter().filter_map(state_of).filter(|(is_up, _)| *is_up);
         let first_up_since = up.map(|(_, since)| since).min();
         for key in self.members.iter().filter(|key| tables.has_backlog(**key)) {

@@ -287,11 +287,12 @@ impl RetainedTable {
     }
 
     /// Every retained message, in the order of topics; those below `$` names too.
+    #[cfg(test)]
     pub fn iter(&self) -> impl Iterator<Item = &Message> {
         self.ordered.values().map(|slot| self.message(*slot))
     }
 
-    /// As [`iter`](Self::iter), behind the topic `after`.
+    /// The retained messages behind the topic `after`, in the order of topics.
     pub(crate) fn iter_after(&self, after: Option<&str>) -> impl Iterator<Item = &Message> + use<'_> {
         let start = after.map_or(Bound::Unbounded, |topic| Bound::Excluded(key_of(topic)));
         self.ordered.range((start, Bound::Unbounded)).map(|(_, slot)| self.message(*slot))
