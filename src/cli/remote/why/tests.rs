@@ -32,7 +32,7 @@ fn an_offline_client_is_described_below_its_rejection() {
     };
     let known = ClientDetails {
         client: Some(client),
-        subscriptions: vec![Subscription { filter: "a/\u{1b}#".into(), qos: 1 }],
+        subscriptions: vec![Subscription { filter: "a/\u{1b}#".into(), qos: 1, queue: None }],
         topics: vec![SentTo { topic: "plant/pump".into(), count: 1420, last: 59_000, qos: 0 }],
         refused: vec![wrong_password("pump-3", "pumps")],
         ..ClientDetails::default()
