@@ -44,6 +44,27 @@ fn an_unpacker_counts_sites_and_packs() {
 }
 
 #[test]
+fn an_overdue_device_that_has_never_connected_is_in_the_overview_the_list_and_its_details() {
+    let Some(program) = chromium() else { return };
+    let options =
+        GatewayOptions::new().config("expect = [{ client = '<b>pump', within = '1s', filter = '%c/level' }]");
+    let gateway = options.set(&format!("admin.http=127.0.0.1:{}", free_port())).start();
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+    shows(&mut browser, "The device <b>pump is overdue");
+
+    for (view, text) in [("#devices", "No client is connected"), ("#device/%3Cb%3Epump", "has not connected")]
+    {
+        browser.value(&format!("location.hash = '{view}'"));
+        shows(&mut browser, text);
+        shows(&mut browser, "<b>pump has been overdue for");
+        shows(&mut browser, "It must publish on <b>pump/level");
+    }
+    show(&mut browser, "overdue");
+    assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);
+}
+
+#[test]
 fn lists_page_sort_and_filter_and_lead_to_the_details_of_a_device_and_a_bridge() {
     let Some(program) = chromium() else { return };
     let config = format!(

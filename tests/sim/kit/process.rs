@@ -81,6 +81,7 @@ impl Process {
         broker.restore(recovered, now).expect("what was stored can be read");
         links::recall(&broker, &mut settings.bridges);
         links::prepare(&mut broker, &mut settings.bridges, now);
+        broker.set_expected(settings.expected_devices(&Default::default()), now);
         let (links, orders) = links_channel();
         let reporter = Reporter::without_io(&settings, links.clone());
         let Poll::Ready(running) = poll(pin!(RunningLinks::start(links, settings.bridges))) else {

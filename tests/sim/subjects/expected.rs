@@ -7,10 +7,14 @@ use std::time::Duration;
 use tidegate_model::expected::{ExpectedDevice, NameKind};
 use tidegate_model::{BrokerConfig, ClientCommand, ConnId, Mono, Now, SessionExpiry, Wall};
 
+use crate::kit::client::Client;
 use crate::kit::core::{self, Core, START};
 use crate::kit::disk::{self, Disks};
+use crate::kit::gateway::{self, Clock, Gateway};
+use crate::kit::mqtt::Publish;
+use crate::kit::net::Net;
 use crate::kit::seeds::{self, Tally};
-use crate::kit::{Random, commands};
+use crate::kit::{Random, SECOND, commands};
 
 const DEVICES: u64 = 6;
 const STEPS: usize = 300;
@@ -193,4 +197,34 @@ fn devices_are_overdue_as_the_model_says_and_each_change_of_a_state_arrives_once
         site.tally
     });
     tally.require(&["returns", "removals", "overdue at a restart", "cuts in a change"]);
+}
+
+#[test]
+fn an_overdue_device_is_not_also_reported_as_silent() {
+    const MINUTE: u64 = 60 * SECOND;
+    let config = "admin.silent_after = '5m'\nexpect = [{ client = 'declared', within = '15m' }]";
+    let mut net = Net::default();
+    let mut gateway = Gateway::new("site", gateway::load(config), Clock::Battery, Random(1));
+    let mut devices = ["declared", "other"].map(|id| Client::new(id, "site", "site", 5));
+
+    // Both publish for half an hour, and then nothing for as long.
+    for minute in 0..60 {
+        for device in devices.iter_mut().filter(|_| minute < 30) {
+            device.publish(minute, Publish { topic: "level".into(), qos: 1, ..Publish::default() });
+        }
+        let end = (minute + 1) * MINUTE;
+        while net.now < end {
+            net.take_woken();
+            gateway.step(&mut net);
+            for device in &mut devices {
+                device.step(&mut net);
+            }
+            let deadlines = devices.iter().map(Client::next_deadline).chain([gateway.next_deadline(), end]);
+            net.now = net.now.max(deadlines.fold(net.next_arrival(), u64::min));
+        }
+    }
+
+    let problems = gateway.process.unwrap().overview(&net).health.problems;
+    let problems: Vec<String> = problems.iter().map(|problem| problem.short()).collect();
+    assert_eq!(problems, ["devices_overdue:declared", "silent:other"]);
 }
