@@ -27,6 +27,8 @@ pub const THIN: Shape = Shape { rtt_micros: 1_500_000, bytes_per_second: 2_500, 
 pub struct Wire {
     /// When it has carried all that was written.
     free_at: u64,
+    /// When the last segment arrives. TCP lets no later one overtake it, even if the latency has fallen.
+    arrives_at: u64,
     /// When the acknowledgement of each segment arrives, and its payload.
     unacked: VecDeque<(u64, usize)>,
     /// Nothing passes on this connection, and nothing says so.
@@ -42,6 +44,7 @@ impl Wire {
     /// A new connection. The old one was reset.
     pub fn connected(&mut self, now: u64) {
         self.free_at = now;
+        self.arrives_at = now;
         self.is_black_hole = false;
         self.unacked.clear();
     }
@@ -60,7 +63,8 @@ impl Wire {
             self.segments += 1;
             self.carried_bytes += size;
             self.unacked.push_back((self.free_at + 2 * latency, segment.len()));
-            (self.free_at + latency - now, segment.to_vec())
+            self.arrives_at = self.arrives_at.max(self.free_at + latency);
+            (self.arrives_at - now, segment.to_vec())
         };
         bytes.chunks(if rate == 0 { usize::MAX } else { SEGMENT_BYTES }).map(carry).collect()
     }
