@@ -25,7 +25,7 @@ fn an_import_that_stops_gives_its_count_with_the_line_and_the_reason() {
         ("fresh", br#"{"topic":"a","payload":"","published":1}"#, 3, 7, "age_max"),
         ("topics", br##"{"topic":"#","payload":""}"##, 3, 7, "invalid topic"),
         ("json", br#"{"topic":"a"}"#, 2, 5, "line 7: expected payload"),
-        ("text", b"\xff", 2, 5, "line 7: stream did not contain valid UTF-8"),
+        ("text", b"\xff", 2, 5, "line 7: it is not UTF-8"),
     ] {
         std::fs::write(&file, [good.repeat(3).as_bytes(), fourth].concat()).unwrap();
         let ended = gateway.run(&["queue", "import", queue, file.to_str().unwrap()]);

@@ -31,7 +31,8 @@ fn an_import_skips_the_mark_of_utf8_and_names_utf16() {
 #[test]
 fn cert_signs_with_a_key_from_windows() {
     let folder = tempfile::tempdir().unwrap();
-    let cert = |words: &[&str]| run_program(&[&["cert"], words, &["--dir", "."]].concat(), folder.path());
+    let place = folder.path().to_str().unwrap();
+    let cert = |words: &[&str]| run_program(&[&["cert"], words, &["--dir", place]].concat(), folder.path());
     let made = cert(&["server", "--new-ca", "localhost"]);
     assert!(made.status.success(), "{made:?}");
     let key_file = folder.path().join("devices-ca.key");
@@ -39,7 +40,7 @@ fn cert_signs_with_a_key_from_windows() {
 
     for (device, saved) in [("pump-1", with_mark(&key).into_bytes()), ("pump-2", in_utf16(&key))] {
         fs::write(&key_file, saved).unwrap();
-        let signed = cert(&["device", device]);
+        let signed = cert(&["device", device, "--output", place]);
         assert!(signed.status.success(), "{signed:?}");
     }
 }
@@ -47,8 +48,9 @@ fn cert_signs_with_a_key_from_windows() {
 #[test]
 fn an_acl_whose_lines_end_with_cr_alone_does_not_read_as_empty() {
     let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().to_str().unwrap();
     fs::write(folder.path().join("acl"), "# site\rdeny all secret/#\rallow all #\r").unwrap();
-    let check = ["check", "--data-dir", "data", "--set", "access.acl_file=acl"];
+    let check = ["check", "--data-dir", place, "--set", &format!("access.acl_file={place}/acl")];
     let done = run_program(&check, folder.path());
     assert!(done.status.code() == Some(2) && done.output.contains("(CR) alone"), "{done:?}");
 }
