@@ -102,6 +102,14 @@ pub struct Transaction {
 }
 
 impl Transaction {
+    /// The messages that are in memory.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = &Message> {
+        self.actions.iter().filter_map(|action| match action {
+            Action::Publish(message) => Some(message),
+            Action::Settle { .. } => None,
+        })
+    }
+
     /// Marks the transaction as refused if the new `rights` forbid one of its messages, or if not all its
     /// topics are known.
     pub(crate) fn check_rights(&mut self, rights: &Rights) {

@@ -58,7 +58,7 @@ impl Unpack {
             Err(Setback::Unwanted(_)) => Err(OperateError::UnwantedPack),
             Ok(_) | Err(Setback::Restart(_) | Setback::Rejected) => Err(OperateError::BadPack),
             Err(Setback::Busy | Setback::Overtakes) => Err(OperateError::Busy),
-            Err(Setback::Full(_) | Setback::NoRoom(_)) => Err(OperateError::NoRoomForPack),
+            Err(Setback::Full(..) | Setback::NoRoom(_)) => Err(OperateError::NoRoomForPack),
         }
     }
 

@@ -1,0 +1,105 @@
+//! Whether there is room for a transaction.
+//!
+//! A commit cannot be undone, so all is checked before its first message is published. A queue that has room for
+//! each message alone takes them all, and so may exceed its limits by one transaction.
+
+use std::collections::BTreeMap;
+
+use tidegate_model::api::TransactOutcome;
+use tidegate_model::{Message, Now, SessionKey};
+
+use super::{fan_out, holder, planned_messages};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::backpressure::MayWait;
+use crate::dispatch::rejection::Rejection;
+use crate::origin::MessageOrigin;
+use crate::queue::group::unused::QueueHolds;
+use crate::session::transaction::{Action, Transaction};
+
+/// Why a transaction, or one more message of it, is not accepted now.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum NotAccepted {
+    /// The command is to be tried again when there may be room.
+    Waits,
+    Rejected(TransactOutcome),
+}
+
+impl NotAccepted {
+    /// Decides whether the client waits after a `rejection`, and records which queues have no room.
+    pub(super) fn after(
+        rejection: &Rejection,
+        dispatcher: &mut Dispatcher,
+        may_wait: MayWait,
+        now: Now,
+    ) -> Self {
+        let waits = dispatcher.waits_for_room(rejection, may_wait);
+        dispatcher.note_no_room(rejection, waits, now.mono);
+        if waits { Self::Waits } else { Self::Rejected(TransactOutcome::Refused(rejection.outcome())) }
+    }
+}
+
+impl From<TransactOutcome> for NotAccepted {
+    fn from(outcome: TransactOutcome) -> Self {
+        Self::Rejected(outcome)
+    }
+}
+
+/// Checks that the open transaction of the session `key` can be committed or prepared. Changes nothing, except that
+/// it creates named queues. All its queues join `holds`, which must last until the messages are in them.
+pub(super) fn check(
+    dispatcher: &mut Dispatcher,
+    key: SessionKey,
+    transaction: &Transaction,
+    holds: &mut QueueHolds,
+    may_wait: MayWait,
+    now: Now,
+) -> Result<(), NotAccepted> {
+    if let Some(refused) = transaction.refused {
+        return Err(refused.into());
+    }
+
+    let is_gone = |action: &Action| match action {
+        Action::Settle { of, .. } => holder(dispatcher, key, *of).is_none(),
+        Action::Publish(_) => false,
+    };
+    if transaction.actions.iter().any(is_gone) {
+        return Err(TransactOutcome::DeliveryUnknown.into());
+    }
+
+    let origin = dispatcher.origin_of(key);
+    check_room(dispatcher, transaction, origin, holds)
+        .map_err(|rejection| NotAccepted::after(&rejection, dispatcher, may_wait, now))
+}
+
+fn check_room(
+    dispatcher: &mut Dispatcher,
+    transaction: &Transaction,
+    origin: MessageOrigin,
+    holds: &mut QueueHolds,
+) -> Result<(), Rejection> {
+    fan_out::check(dispatcher, transaction.messages())?;
+    check_each(dispatcher, planned_messages(transaction), origin, holds)?;
+    if let Some(spill) = &transaction.spill {
+        spill.hold_queues(&dispatcher.groups, holds);
+    }
+    Ok(())
+}
+
+/// Checks that each message alone has room. An error names all queues that reject any of them. Each
+/// named queue joins `holds`, or the next one could take its place.
+pub(super) fn check_each<'a>(
+    dispatcher: &mut Dispatcher,
+    messages: impl Iterator<Item = &'a Message>,
+    origin: MessageOrigin,
+    holds: &mut QueueHolds,
+) -> Result<(), Rejection> {
+    let mut full = BTreeMap::new();
+    for message in messages {
+        match dispatcher.check_room(message, origin) {
+            Ok(()) => dispatcher.groups.hold(message.topic(), holds),
+            Err(Rejection::Queues(queues)) => full.extend(queues.into_iter().map(|queue| (queue.key, queue))),
+            Err(rejection) => return Err(rejection),
+        }
+    }
+    Rejection::unless_empty(full.into_values().collect())
+}
