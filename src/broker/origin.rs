@@ -10,7 +10,7 @@ use tidegate_model::{Qos, SessionKey};
 
 use crate::dispatch::space::NoSpace;
 use crate::journal::Moment;
-use crate::queue::overflow::OverflowOutcome::{self, Accept, DropNew, DropOldest, Refuse};
+use crate::queue::overflow::OverflowOutcome::{self, Accept, DropNew, Refuse};
 
 /// Where a message comes from.
 #[derive(Clone, Copy, Debug)]
@@ -69,8 +69,9 @@ pub(crate) struct Excess {
 pub(crate) struct Oversize {
     /// Whether the queue is within its limits without the message.
     pub(crate) is_within_limits: bool,
-    /// Whether no message waits, and a consumer would take this one at once.
-    pub(crate) is_taken_at_once: bool,
+    /// Whether the queue has `drop-head`, and no consumer takes the message at once. It would drop all that waits,
+    /// and still exceed its limit.
+    pub(crate) displaces_in_vain: bool,
 }
 
 /// Why a message cannot be retained.
@@ -97,6 +98,7 @@ impl MessageOrigin {
     /// Decides on a copy whose queue is at its limit. `oversize` is given if the copy alone exceeds that limit.
     pub(crate) fn at_queue_limit(self, copy: Excess, oversize: Option<Oversize>) -> OverflowOutcome {
         match (self, copy.by_policy) {
+            _ if oversize.is_some_and(|queue| queue.displaces_in_vain) => DropNew,
             // A queue may exceed its limits by one commit.
             (Self::Committed { .. }, Refuse) => Accept,
             (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
@@ -104,8 +106,6 @@ impl MessageOrigin {
             (Self::Will | Self::PreparedCheck, Refuse) => DropNew,
             // If the message joined beyond the limit, the queue would reject the local publishers of its topics.
             (Self::Bridge(_), Refuse) if oversize.is_some() => DropNew,
-            // The queue would drop all that waits, and still exceed its limit.
-            (Self::Bridge(_), DropOldest) if oversize.is_some_and(|queue| !queue.is_taken_at_once) => DropNew,
             // The site deletes what its receipt confirms, and room for this message never comes.
             (Self::PackCheck(_), Refuse) if oversize.is_some_and(|queue| queue.is_within_limits) => Accept,
             (Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_), by_policy)

@@ -1,7 +1,7 @@
 //! Messages that exceed the `bytes_max` of a queue by themselves.
 
-use tidegate_model::limits::QueueRule;
-use tidegate_model::{Overflow, QueueLimits};
+use tidegate_model::limits::{DEAD_LETTERS, QueueRule};
+use tidegate_model::{Overflow, QueueDef, QueueLimits};
 
 use super::*;
 
@@ -79,6 +79,22 @@ fn a_message_of_a_bridge_does_not_empty_a_queue_with_drop_head() {
     let (offline, _) = rig.durable("small-2");
     assert_eq!(rig.drain(offline), ["open"]);
     assert!(rig.queue("small-2").counters.last_oversize_bytes.is_some());
+}
+
+#[test]
+fn a_dead_letter_does_not_empty_a_dead_letter_queue_with_drop_head() {
+    let def =
+        QueueDef { name: DEAD_LETTERS.into(), limits: limit(Overflow::DropHead), ..QueueDef::default() };
+    let mut rig = queues::rig_with(vec![def]);
+    let worker = rig.worker("w");
+    rig.put(worker, &["small", &file()]);
+    for job in rig.deliveries(worker) {
+        rig.reject(worker, job.id.unwrap(), false);
+    }
+
+    let dead = rig.queue(&format!("$queue/{DEAD_LETTERS}"));
+    assert_eq!((dead.messages, dead.counters.dropped_new, dead.counters.dropped_oldest), (1, 1, 0));
+    assert_eq!(rig.queue(queues::QUEUE).messages, 0);
 }
 
 #[test]

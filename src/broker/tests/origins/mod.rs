@@ -248,7 +248,26 @@ fn above_the_bytes_max_of_a_queue() {
     let one = |scene: &mut Scene| scene.put("site/app/old", &[400]);
     assert_eq!(fates(&small_queue(Overflow::Reject), 2000, one), "RDDRARAA");
     assert_eq!(fates(&small_queue(Overflow::DropTail), 2000, one), "DDDDDDDD");
-    assert_eq!(fates(&small_queue(Overflow::DropHead), 2000, one), "ODOOOOOO");
+    assert_eq!(fates(&small_queue(Overflow::DropHead), 2000, one), "DDDDDDDD");
+}
+
+#[test]
+fn an_oversize_message_in_the_middle_of_a_commit_displaces_nothing() {
+    for sender in &SENDERS[3..] {
+        let mut scene = Scene::new(*sender, small_queue(Overflow::DropHead));
+        scene.send(&[100, 2000, 100].map(|bytes| scene.message("site/app/new", bytes)));
+        assert_eq!(scene.counts(), (2, 1, 0), "{sender:?}");
+    }
+}
+
+#[test]
+fn a_consumer_that_keeps_up_gets_an_oversize_message_from_a_drop_head_queue() {
+    for sender in SENDERS {
+        let mut scene = Scene::new(sender, small_queue(Overflow::DropHead));
+        let (app, _) = scene.rig.durable(APP);
+        scene.send(&[scene.message("site/app/new", 2000)]);
+        assert_eq!(scene.rig.drain(app), ["x".repeat(2000)], "{sender:?}");
+    }
 }
 
 #[test]
