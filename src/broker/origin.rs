@@ -133,7 +133,9 @@ impl MessageOrigin {
             Self::Will | Self::PreparedCheck => true,
             Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_) => false,
             Self::Committed { commit: Commit::Transaction(client), .. } => client.is_none(),
-            Self::Committed { commit: Commit::Pack(sender), .. } => sender.client().is_none(),
+            // Packs go on arriving, and would leave nothing for wills and alarms.
+            Self::Committed { commit: Commit::Pack(PackSender::Client(_) | PackSender::Bridge), .. } => false,
+            Self::Committed { commit: Commit::Pack(PackSender::Operator), .. } => true,
         }
     }
 

@@ -1,6 +1,6 @@
 //! What becomes of a message without room, by where it comes from.
 
-use tidegate_model::limits::{QueueRule, WHOLE_DISK};
+use tidegate_model::limits::{DEAD_LETTERS, QueueRule, WHOLE_DISK};
 use tidegate_model::link::keep_qos0::KeepQos0;
 use tidegate_model::pack::{self, Head, Item, Writer};
 use tidegate_model::storage::Room;
@@ -306,7 +306,21 @@ fn on_a_full_disk() {
     let fill = |scene: &mut Scene| scene.fill_disk(100);
     assert_eq!(fates(&BrokerConfig::default(), 400, fill), "RRARRARR");
     let drop_tail = with_queue(QueueLimits { overflow: Overflow::DropTail, ..QueueLimits::default() });
-    assert_eq!(fates(&drop_tail, 400, fill), "DDADDADA");
+    assert_eq!(fates(&drop_tail, 400, fill), "DDADDADD");
+}
+
+#[test]
+fn a_pack_that_an_operator_retries_may_use_the_reserve() {
+    let drop_tail = QueueLimits { overflow: Overflow::DropTail, ..QueueLimits::default() };
+    let mut scene = Scene::new(Sender::PackOfBridge, with_queue(drop_tail));
+    scene.send(&[scene.message("site/unwanted", 400)]);
+    let (app, _) = scene.rig.durable(APP);
+    scene.rig.subscribe(app, "site/unwanted", Qos::AtLeastOnce);
+    scene.rig.lose(app);
+
+    scene.fill_disk(100);
+    assert_eq!(scene.rig.move_all(DEAD_LETTERS, None), Ok(1));
+    assert_eq!(scene.counts(), (1, 0, 0));
 }
 
 #[test]
