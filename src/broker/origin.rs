@@ -38,8 +38,10 @@ pub(crate) enum MessageOrigin {
 /// What is published in atomic steps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Commit {
-    /// A transaction, with its client if that is known and still connected.
+    /// A transaction that is committed in one phase, with its client if that is still connected.
     Transaction(Option<SessionKey>),
+    /// A prepared transaction, which has promised to take effect whatever has changed since.
+    Prepared(Option<SessionKey>),
     Pack(PackSender),
 }
 
@@ -90,7 +92,7 @@ impl MessageOrigin {
         match self {
             Self::Client(key) | Self::Bridge(key) => Some(key),
             Self::Will | Self::Import | Self::PreparedCheck => None,
-            Self::Committed { commit: Commit::Transaction(client), .. } => client,
+            Self::Committed { commit: Commit::Transaction(client) | Commit::Prepared(client), .. } => client,
             Self::PackCheck(sender) | Self::Committed { commit: Commit::Pack(sender), .. } => sender.client(),
         }
     }
@@ -99,6 +101,10 @@ impl MessageOrigin {
     pub(crate) fn at_queue_limit(self, copy: Excess, oversize: Option<Oversize>) -> OverflowOutcome {
         match (self, copy.by_policy) {
             _ if oversize.is_some_and(|queue| queue.displaces_in_vain) => DropNew,
+            // Nothing was promised for QoS 0, so it must not take the room of other publishers.
+            (Self::Committed { commit: Commit::Transaction(_), .. }, Refuse | DropNew) if copy.is_kept => {
+                DropNew
+            }
             // A queue may exceed its limits by one commit.
             (Self::Committed { .. }, Refuse) => Accept,
             (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
@@ -116,6 +122,9 @@ impl MessageOrigin {
     /// Decides on a copy whose disk has no room, for the reason `cause`.
     pub(crate) fn on_full_disk(self, copy: Excess, cause: NoSpace) -> OverflowOutcome {
         match (self, copy.by_policy) {
+            (Self::Committed { commit: Commit::Transaction(_), .. }, Refuse | DropNew) if copy.is_kept => {
+                DropNew
+            }
             (Self::Committed { .. }, Refuse) => Accept,
             (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
             (_, Refuse) if copy.is_kept => DropNew,
@@ -132,7 +141,9 @@ impl MessageOrigin {
         match self {
             Self::Will | Self::PreparedCheck => true,
             Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_) => false,
-            Self::Committed { commit: Commit::Transaction(client), .. } => client.is_none(),
+            Self::Committed { commit: Commit::Transaction(client) | Commit::Prepared(client), .. } => {
+                client.is_none()
+            }
             // Packs go on arriving, and would leave nothing for wills and alarms.
             Self::Committed { commit: Commit::Pack(PackSender::Client(_) | PackSender::Bridge), .. } => false,
             Self::Committed { commit: Commit::Pack(PackSender::Operator), .. } => true,

@@ -282,9 +282,22 @@ fn an_oversize_message_in_a_pack_waits_until_its_queue_is_within_its_limits() {
 #[test]
 fn under_keep_qos0() {
     let fill = |scene: &mut Scene| scene.put("site/kept/old", &[400, 400]);
-    assert_eq!(fates_of_kept(&small_queue(Overflow::Reject), fill), "DDDAAAAA");
+    assert_eq!(fates_of_kept(&small_queue(Overflow::Reject), fill), "DDDDDAAA");
     // While the store is full, the messages of a large transaction stay where they are.
-    assert_eq!(fates_of_kept(&BrokerConfig::default(), Scene::fill_store), "DDDARAAA");
+    assert_eq!(fates_of_kept(&BrokerConfig::default(), Scene::fill_store), "DDDDRAAA");
+}
+
+#[test]
+fn qos_0_in_a_transaction_fills_the_queue_of_a_bridge_only_to_its_limit() {
+    for overflow in [Overflow::Reject, Overflow::Block, Overflow::DropTail] {
+        for sender in [Sender::Transaction, Sender::LargeTransaction] {
+            let mut scene = Scene::new(sender, small_queue(overflow));
+            scene.watch_bridge();
+            scene
+                .send(&vec![scene.rig.message("site/kept/new", &"x".repeat(400), Qos::AtMostOnce, false); 5]);
+            assert_eq!(scene.counts(), (2, 3, 0), "{sender:?}, {overflow:?}");
+        }
+    }
 }
 
 #[test]
