@@ -9,6 +9,7 @@ use tidegate_model::{ConnId, DeliveryId, Message, MessageHead, PublishOutcome, Q
 
 use super::Session;
 use super::prepared_rows::spill_row;
+use crate::dispatch::demand::Demand;
 use crate::queue::QueueRef;
 use crate::queue::group::table::Groups;
 use crate::queue::group::unused::QueueHolds;
@@ -84,7 +85,7 @@ impl Settlement {
 /// Memory of an action beside its message, in bytes.
 pub(crate) const ACTION_OVERHEAD_BYTES: u64 = 96;
 
-/// The most topics of a spill whose queues are checked for room at the commit.
+/// The most topics of a spill that are routed again at the commit.
 pub(crate) const PLANNED_TOPICS_MAX: usize = 8;
 
 /// An open transaction.
@@ -134,6 +135,8 @@ pub(crate) struct Spill {
     pub(crate) bytes: u64,
     /// The first message of each of the first [`PLANNED_TOPICS_MAX`] topics, without its payload.
     pub(crate) topics: Vec<Message>,
+    /// What the messages ask of their queues. Empty for a transaction that was restored.
+    pub(crate) demand: Demand,
     /// The topics beyond `topics`, which are kept for ACL checks.
     further_topics: BTreeSet<Box<str>>,
     /// The memory of `further_topics`, in bytes.
@@ -159,7 +162,17 @@ impl Spill {
         let further_topics: BTreeSet<Box<str>> =
             further.iter().map(Message::topic).filter(is_new).map(Box::from).collect();
         let further_bytes = further_topics.iter().map(|topic| topic_memory(topic)).sum();
-        Self { queue, messages, bytes, topics: samples, further_topics, further_bytes, has_unknown_topics }
+        let demand = Demand::default();
+        Self {
+            queue,
+            messages,
+            bytes,
+            topics: samples,
+            demand,
+            further_topics,
+            further_bytes,
+            has_unknown_topics,
+        }
     }
 
     /// Remembers a topic beyond the planned ones if it takes at most `room` bytes, and all of them together

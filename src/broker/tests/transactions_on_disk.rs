@@ -246,7 +246,8 @@ fn a_commit_to_more_queues_than_there_may_be_is_refused_however_large_it_is() {
         let publisher = rig.transient("p");
         rig.begin(publisher, T);
         for n in 0..queues {
-            rig.act_publish(publisher, T, &format!("$queue/{n}"), "x");
+            let message = rig.message(&format!("$queue/{n}"), "x", Qos::AtLeastOnce, false);
+            rig.act(publisher, T, TransactionAction::Publish(message));
         }
         assert_eq!(rig.commit_transaction(publisher, T), expected);
         let messages: u64 = rig.broker.queues().map(|queue| queue.messages).sum();

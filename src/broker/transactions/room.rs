@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use tidegate_model::api::TransactOutcome;
 use tidegate_model::{Message, Now, SessionKey};
 
-use super::{fan_out, holder, planned_messages};
+use super::on_disk::OnDisk;
+use super::{fan_out, holder};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::MayWait;
+use crate::dispatch::demand::Demand;
 use crate::dispatch::rejection::Rejection;
 use crate::origin::MessageOrigin;
 use crate::queue::group::unused::QueueHolds;
@@ -22,6 +24,20 @@ pub(super) enum NotAccepted {
     /// The command is to be tried again when there may be room.
     Waits,
     Rejected(TransactOutcome),
+}
+
+/// A transaction that has passed its check.
+#[derive(Debug)]
+pub(super) struct Checked {
+    /// What the whole transaction asks of its queues.
+    pub(super) demand: Demand,
+}
+
+impl Checked {
+    /// The bytes of memory that this takes.
+    pub(super) fn memory(&self) -> u64 {
+        self.demand.memory()
+    }
 }
 
 impl NotAccepted {
@@ -50,10 +66,11 @@ pub(super) fn check(
     dispatcher: &mut Dispatcher,
     key: SessionKey,
     transaction: &Transaction,
+    on_disk: &OnDisk,
     holds: &mut QueueHolds,
     may_wait: MayWait,
     now: Now,
-) -> Result<(), NotAccepted> {
+) -> Result<Checked, NotAccepted> {
     if let Some(refused) = transaction.refused {
         return Err(refused.into());
     }
@@ -67,22 +84,28 @@ pub(super) fn check(
     }
 
     let origin = dispatcher.origin_of(key);
-    check_room(dispatcher, transaction, origin, holds)
+    check_room(dispatcher, transaction, on_disk, origin, holds)
         .map_err(|rejection| NotAccepted::after(&rejection, dispatcher, may_wait, now))
 }
 
 fn check_room(
     dispatcher: &mut Dispatcher,
     transaction: &Transaction,
+    on_disk: &OnDisk,
     origin: MessageOrigin,
     holds: &mut QueueHolds,
-) -> Result<(), Rejection> {
+) -> Result<Checked, Rejection> {
     fan_out::check(dispatcher, transaction.messages())?;
-    check_each(dispatcher, planned_messages(transaction), origin, holds)?;
+    let mut demand = check_each(dispatcher, transaction.messages(), origin, holds)?;
     if let Some(spill) = &transaction.spill {
+        // The samples meet the subscribers that have come since, and the disks of queues without limits.
+        check_each(dispatcher, spill.topics.iter(), origin, holds)?;
         spill.hold_queues(&dispatcher.groups, holds);
+        demand.add_all(&spill.demand);
     }
-    Ok(())
+
+    dispatcher.check_demand(&demand, |queue| on_disk.pending(queue), origin)?;
+    Ok(Checked { demand })
 }
 
 /// Checks that each message alone has room. An error names all queues that reject any of them. Each
@@ -92,14 +115,16 @@ pub(super) fn check_each<'a>(
     messages: impl Iterator<Item = &'a Message>,
     origin: MessageOrigin,
     holds: &mut QueueHolds,
-) -> Result<(), Rejection> {
+) -> Result<Demand, Rejection> {
+    let mut demand = Demand::default();
     let mut full = BTreeMap::new();
     for message in messages {
-        match dispatcher.check_room(message, origin) {
+        match dispatcher.check_room(message, origin, &mut demand) {
             Ok(()) => dispatcher.groups.hold(message.topic(), holds),
             Err(Rejection::Queues(queues)) => full.extend(queues.into_iter().map(|queue| (queue.key, queue))),
             Err(rejection) => return Err(rejection),
         }
     }
-    Rejection::unless_empty(full.into_values().collect())
+    Rejection::unless_empty(full.into_values().collect())?;
+    Ok(demand)
 }

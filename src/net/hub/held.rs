@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use tidegate_broker::NotNow;
+use tidegate_model::api::TransactionAction;
 use tidegate_broker::queue::flow_control::Wait;
 use tidegate_model::limits::HELD_COMMANDS_PART;
 use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Mono};
@@ -74,6 +75,7 @@ impl HeldCommands {
     pub(super) fn messages_for_room(&self) -> impl Iterator<Item = &Message> {
         self.list.iter().take(self.for_room).filter_map(|held| match &*held.command {
             ClientCommand::Publish(request) => Some(&request.message),
+            ClientCommand::Act { action: TransactionAction::Publish(message), .. } => Some(message),
             _ => None,
         })
     }
@@ -228,6 +230,7 @@ pub(super) fn memory(command: &ClientCommand) -> u64 {
         ClientCommand::Publish(request) | ClientCommand::Link(LinkCommand::Replay { request, .. }) => {
             request.message.memory() as u64
         }
+        ClientCommand::Act { action: TransactionAction::Publish(message), .. } => message.memory() as u64,
         // A commit's messages are counted where they are.
         _ => size_of::<ClientCommand>() as u64,
     }

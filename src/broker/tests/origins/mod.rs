@@ -1,5 +1,7 @@
 //! What becomes of a message without room, by where it comes from.
 
+mod transactions;
+
 use tidegate_model::limits::{DEAD_LETTERS, QueueRule, WHOLE_DISK};
 use tidegate_model::link::keep_qos0::KeepQos0;
 use tidegate_model::pack::{self, Head, Item, Writer};
@@ -237,8 +239,8 @@ fn fill_retained(scene: &mut Scene) {
 #[test]
 fn at_the_limit_of_a_queue() {
     let fill = |scene: &mut Scene| scene.put("site/app/old", &[400, 400]);
-    assert_eq!(fates(&small_queue(Overflow::Reject), 400, fill), "RRDRAARR");
-    assert_eq!(fates(&small_queue(Overflow::Block), 400, fill), "RRDRAARR");
+    assert_eq!(fates(&small_queue(Overflow::Reject), 400, fill), "RRDRRARR");
+    assert_eq!(fates(&small_queue(Overflow::Block), 400, fill), "RRDRRARR");
     assert_eq!(fates(&small_queue(Overflow::DropTail), 400, fill), "DDDDDDDD");
     assert_eq!(fates(&small_queue(Overflow::DropHead), 400, fill), "OOOOOOOO");
 }
@@ -246,7 +248,7 @@ fn at_the_limit_of_a_queue() {
 #[test]
 fn above_the_bytes_max_of_a_queue() {
     let one = |scene: &mut Scene| scene.put("site/app/old", &[400]);
-    assert_eq!(fates(&small_queue(Overflow::Reject), 2000, one), "RDDRARAA");
+    assert_eq!(fates(&small_queue(Overflow::Reject), 2000, one), "RDDRRRAA");
     assert_eq!(fates(&small_queue(Overflow::DropTail), 2000, one), "DDDDDDDD");
     assert_eq!(fates(&small_queue(Overflow::DropHead), 2000, one), "DDDDDDDD");
 }

@@ -1,0 +1,86 @@
+//! A transaction is checked as a whole, whether it is in memory or in the store.
+
+use super::*;
+
+const BOTH: [Sender; 2] = [Sender::Transaction, Sender::LargeTransaction];
+const NO_ROOM: TransactOutcome = TransactOutcome::Refused(PublishOutcome::QuotaExceeded);
+
+fn one_message(overflow: Overflow) -> BrokerConfig {
+    with_queue(QueueLimits { messages_max: Some(1), overflow, ..QueueLimits::default() })
+}
+
+impl Scene {
+    /// Three messages for the watched queue, behind more other topics than are routed again at a commit.
+    fn behind_other_topics(&self) -> Vec<Message> {
+        let others = (0..10).map(|number| self.message(&format!("$queue/other-{number}"), 1));
+        others.chain(vec![self.message("site/app/new", 400); 3]).collect()
+    }
+
+    fn commit(&mut self, messages: &[Message]) -> TransactOutcome {
+        let (conn, command) = self.ready("sender", messages);
+        self.rig.transact(conn, command)
+    }
+}
+
+#[test]
+fn a_full_queue_rejects_a_transaction_whichever_of_its_messages_it_would_get() {
+    for sender in BOTH {
+        let mut scene = Scene::new(sender, one_message(Overflow::Reject));
+        scene.put("site/app/old", &[1]);
+        assert_eq!(scene.commit(&scene.behind_other_topics()), NO_ROOM, "{sender:?}");
+        assert_eq!((scene.counts(), scene.rig.queue("$queue/other-0").messages), ((1, 0, 0), 0));
+    }
+}
+
+#[test]
+fn a_queue_takes_only_one_of_several_open_transactions_beyond_its_limit() {
+    for sender in BOTH {
+        let mut scene = Scene::new(sender, one_message(Overflow::Reject));
+        let commits = ["a", "b", "c"].map(|client| scene.ready(client, &scene.behind_other_topics()));
+        let outcomes = commits.map(|(conn, commit)| scene.rig.transact(conn, commit));
+        assert_eq!(outcomes, [TransactOutcome::Done, NO_ROOM, NO_ROOM], "{sender:?}");
+        assert_eq!(scene.counts(), (3, 0, 0));
+    }
+}
+
+#[test]
+fn a_commit_waits_for_a_large_one_that_is_about_to_fill_its_queue() {
+    let mut scene = Scene::new(Sender::LargeTransaction, one_message(Overflow::Reject));
+    let [first, second] = ["a", "b"].map(|client| scene.ready(client, &scene.behind_other_topics()));
+    scene.rig.broker.handle(first.0, first.1, scene.rig.now());
+    let later = scene.rig.broker.handle_or_wait(second.0, second.1, true, scene.rig.now()).not_now();
+    scene.rig.turn();
+    assert_eq!(scene.counts(), (3, 0, 0));
+
+    let (app, _) = scene.rig.durable(APP);
+    scene.rig.drain(app);
+    assert_eq!(scene.rig.transact(second.0, *later.unwrap().command), TransactOutcome::Done);
+    assert_eq!((scene.rig.drain(app).len(), scene.rig.broker.transactions.memory_bytes()), (3, 0));
+}
+
+#[test]
+fn a_message_of_a_large_transaction_waits_for_room() {
+    let mut scene = Scene::new(Sender::LargeTransaction, one_message(Overflow::Block));
+    scene.put("site/app/old", &[1]);
+    let (conn, commit) = scene.ready("sender", &[scene.message("other", 1)]);
+    let action = TransactionAction::Publish(scene.message("site/app/new", 2));
+    let act = ClientCommand::Act { tag: TAG, transaction: T, action };
+    let later = scene.rig.broker.handle_or_wait(conn, act, false, scene.rig.now()).not_now();
+
+    let (app, _) = scene.rig.durable(APP);
+    assert_eq!(scene.rig.drain(app), ["x"]);
+    assert_eq!(scene.rig.transact(conn, *later.unwrap().command), TransactOutcome::Done);
+    assert_eq!(scene.rig.transact(conn, commit), TransactOutcome::Done);
+    assert_eq!(scene.rig.drain(app), ["xx"]);
+}
+
+#[test]
+fn the_queues_of_a_large_transaction_count_against_the_memory_for_transactions() {
+    let queue = QueueLimits { messages_max: Some(10), ..QueueLimits::default() };
+    let limits = BrokerConfig { queue, transactions_bytes_max: 4096, ..BrokerConfig::default() };
+    let mut scene = Scene::new(Sender::LargeTransaction, limits);
+    let messages: Vec<_> = (0..100).map(|number| scene.message(&format!("$queue/{number}"), 1)).collect();
+    let (conn, commit) = scene.ready("sender", &messages);
+    assert!(scene.rig.broker.transactions.memory_bytes() <= 4096);
+    assert_eq!(scene.rig.transact(conn, commit), TransactOutcome::LimitExceeded);
+}
