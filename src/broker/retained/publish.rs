@@ -198,6 +198,6 @@ impl Retained {
 }
 
 /// Whether the message is to become its topic's retained value. A named queue has none.
-pub(crate) fn sets_value(message: &Message) -> bool {
+fn sets_value(message: &Message) -> bool {
     message.retain() && !message.payload().is_empty() && !topic::is_queue(message.topic())
 }

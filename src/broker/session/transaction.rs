@@ -13,6 +13,7 @@ use crate::dispatch::demand::Demand;
 use crate::queue::QueueRef;
 use crate::queue::group::table::Groups;
 use crate::queue::group::unused::QueueHolds;
+use crate::retained::RetainedDemand;
 
 /// A session's open transactions.
 pub(crate) type Transactions = BTreeMap<TransactionId, Transaction>;
@@ -137,6 +138,8 @@ pub(crate) struct Spill {
     pub(crate) topics: Vec<Message>,
     /// What the messages ask of their queues. Empty for a transaction that was restored.
     pub(crate) demand: Demand,
+    /// What the whole transaction asks of the retained messages, with its part in memory.
+    pub(crate) retained: RetainedDemand,
     /// The topics beyond `topics`, which are kept for ACL checks.
     further_topics: BTreeSet<Box<str>>,
     /// The memory of `further_topics`, in bytes.
@@ -163,12 +166,14 @@ impl Spill {
             further.iter().map(Message::topic).filter(is_new).map(Box::from).collect();
         let further_bytes = further_topics.iter().map(|topic| topic_memory(topic)).sum();
         let demand = Demand::default();
+        let retained = RetainedDemand::default();
         Self {
             queue,
             messages,
             bytes,
             topics: samples,
             demand,
+            retained,
             further_topics,
             further_bytes,
             has_unknown_topics,

@@ -336,9 +336,8 @@ fn a_commit_whose_last_values_find_no_room_is_refused_and_never_loses_a_message(
         }
         rig.commit_transaction(publisher, T)
     };
-    // There is room for each of them.
-    assert_eq!(commit(&mut rig, ["a", "b"]), TransactOutcome::Done);
-    assert_eq!(rig.drain(reader), ["a", "b"]);
+    assert_eq!(commit(&mut rig, ["a", "a"]), TransactOutcome::Done);
+    assert_eq!(rig.drain(reader), ["a", "a"]);
     assert_eq!(commit(&mut rig, ["a", "c"]), TransactOutcome::Refused(PublishOutcome::QuotaExceeded));
     assert!(rig.drain(reader).is_empty());
 }

@@ -1,7 +1,8 @@
 //! Whether there is room for a transaction.
 //!
 //! A commit cannot be undone, so all is checked before its first message is published. A queue that has room for
-//! each message alone takes them all, and so may exceed its limits by one transaction.
+//! each message alone takes them all, and so may exceed its limits by one transaction. The retained messages
+//! may not exceed theirs, so they need room for all together.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +15,9 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::MayWait;
 use crate::dispatch::demand::Demand;
 use crate::dispatch::rejection::Rejection;
-use crate::origin::MessageOrigin;
+use crate::origin::{MessageOrigin, NotRetained};
 use crate::queue::group::unused::QueueHolds;
+use crate::retained::RetainedDemand;
 use crate::session::transaction::{Action, Transaction};
 
 /// Why a transaction, or one more message of it, is not accepted now.
@@ -84,7 +86,7 @@ pub(super) fn check(
     }
 
     let origin = dispatcher.origin_of(key);
-    check_room(dispatcher, transaction, on_disk, origin, holds)
+    check_room(dispatcher, transaction, on_disk, origin, holds, now)
         .map_err(|rejection| NotAccepted::after(&rejection, dispatcher, may_wait, now))
 }
 
@@ -94,6 +96,7 @@ fn check_room(
     on_disk: &OnDisk,
     origin: MessageOrigin,
     holds: &mut QueueHolds,
+    now: Now,
 ) -> Result<Checked, Rejection> {
     fan_out::check(dispatcher, transaction.messages())?;
     let mut demand = check_each(dispatcher, transaction.messages(), origin, holds)?;
@@ -102,13 +105,34 @@ fn check_room(
         check_each(dispatcher, spill.topics.iter(), origin, holds)?;
         spill.hold_queues(&dispatcher.groups, holds);
         demand.add_all(&spill.demand);
+        if !dispatcher.retained.has_room_for(&spill.retained) {
+            return Err(Rejection::Retained(NotRetained::Limit));
+        }
+    } else {
+        check_retained(dispatcher, transaction, origin, u64::MAX, now)?;
     }
 
     dispatcher.check_demand(&demand, |queue| on_disk.pending(queue), origin)?;
     Ok(Checked { demand })
 }
 
-/// Checks that each message alone has room. An error names all queues that reject any of them. Each
+/// Checks that the transaction's messages in memory can all be retained. The result takes at most `memory_max` bytes.
+pub(super) fn check_retained(
+    dispatcher: &mut Dispatcher,
+    transaction: &Transaction,
+    origin: MessageOrigin,
+    memory_max: u64,
+    now: Now,
+) -> Result<RetainedDemand, Rejection> {
+    let mut demand = RetainedDemand::default();
+    demand.allow_memory(memory_max);
+    for message in transaction.messages() {
+        dispatcher.check_retained(message, origin, &mut demand, now)?;
+    }
+    Ok(demand)
+}
+
+/// Checks that each message alone has room in its queues. An error names all queues that reject any of them. Each
 /// named queue joins `holds`, or the next one could take its place.
 pub(super) fn check_each<'a>(
     dispatcher: &mut Dispatcher,

@@ -62,6 +62,23 @@ pub enum RetainedLimit {
     Bytes,
 }
 
+/// By how much the table would change. Deletions make it negative.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Growth {
+    pub(super) topics: i64,
+    pub(super) bytes: i64,
+}
+
+impl Growth {
+    /// Adds that the [`cost`](RetainedTable::cost) of a topic's message changes. 0 stands for no message.
+    pub(super) fn with(self, before: u64, after: u64) -> Self {
+        Self {
+            topics: self.topics + i64::from(after > 0) - i64::from(before > 0),
+            bytes: self.bytes.saturating_add_unsigned(after).saturating_sub_unsigned(before),
+        }
+    }
+}
+
 /// A part of the messages that match a filter.
 #[derive(Clone, Debug, Default)]
 pub struct RetainedSlice {
@@ -179,23 +196,31 @@ impl RetainedTable {
         let may_lack_bytes = bytes > self.bytes_max && Self::cost(message) > freed;
         let is_near_limit = may_lack_slot || may_lack_bytes;
         if is_near_limit && !self.exempt.contains(message.topic()) {
-            self.check_limits(is_new, bytes)?;
+            self.check_limits(Growth::default().with(freed, Self::cost(message)), is_new)?;
         }
         Ok(bytes)
     }
 
     /// Whether a message of this [`cost`](Self::cost) would fit under a topic that has none yet.
     pub(crate) fn has_room_for_new_topic(&self, cost: u64) -> bool {
-        self.check_limits(true, self.bytes + cost).is_ok()
+        self.allows(Growth::default().with(0, cost), true)
     }
 
-    /// Checks a growth to `bytes`, by one more topic if `adds_topic`. Exempt topics do not count.
-    fn check_limits(&self, adds_topic: bool, bytes: u64) -> Result<(), RetainedLimit> {
-        if adds_topic && self.counted_messages() >= self.messages_max {
+    /// Whether the limits allow this `growth`, whose last step makes a message larger or `adds_topic`.
+    pub(super) fn allows(&self, growth: Growth, adds_topic: bool) -> bool {
+        self.check_limits(growth, adds_topic).is_ok()
+    }
+
+    /// See [`allows`](Self::allows). Exempt topics do not count.
+    fn check_limits(&self, growth: Growth, adds_topic: bool) -> Result<(), RetainedLimit> {
+        let topics = (self.counted_messages() as u64).saturating_add_signed(growth.topics);
+        if adds_topic && topics > self.messages_max as u64 {
             return Err(RetainedLimit::Messages);
         }
         let growth_max = if adds_topic { 0 } else { self.growth_bytes_max };
-        if bytes - self.exempt_bytes() > self.bytes_max.saturating_add(growth_max) {
+        if self.counted_bytes().saturating_add_signed(growth.bytes)
+            > self.bytes_max.saturating_add(growth_max)
+        {
             return Err(RetainedLimit::Bytes);
         }
         Ok(())

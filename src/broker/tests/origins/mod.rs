@@ -358,8 +358,8 @@ fn if_only_a_stalled_session_would_get_it() {
 #[test]
 fn at_the_limit_of_retained_messages() {
     let limits = BrokerConfig { retained_messages_max: 1, ..BrokerConfig::default() };
-    assert_eq!(fates_of_retained(&limits, Qos::AtLeastOnce, fill_retained), "RNNRNNNN");
-    assert_eq!(fates_of_retained(&limits, Qos::AtMostOnce, fill_retained), "NNNRNNNN");
+    assert_eq!(fates_of_retained(&limits, Qos::AtLeastOnce, fill_retained), "RNNRRNNN");
+    assert_eq!(fates_of_retained(&limits, Qos::AtMostOnce, fill_retained), "NNNNNNNN");
 }
 
 #[test]

@@ -84,3 +84,74 @@ fn the_queues_of_a_large_transaction_count_against_the_memory_for_transactions()
     assert!(scene.rig.broker.transactions.memory_bytes() <= 4096);
     assert_eq!(scene.rig.transact(conn, commit), TransactOutcome::LimitExceeded);
 }
+
+fn one_retained() -> BrokerConfig {
+    BrokerConfig { retained_messages_max: 1, ..BrokerConfig::default() }
+}
+
+/// Retained messages: each one's topic, size and QoS.
+fn values(scene: &Scene, values: &[(&str, usize, Qos)]) -> Vec<Message> {
+    values
+        .iter()
+        .map(|(topic, bytes, qos)| scene.rig.message(topic, &"x".repeat(*bytes), *qos, true))
+        .collect()
+}
+
+#[test]
+fn a_commit_is_rejected_unless_all_its_retained_messages_fit() {
+    use Qos::{AtLeastOnce as One, AtMostOnce as Zero};
+    for sender in BOTH {
+        for (changes, outcome, retained) in [
+            (&[("a", 1, One), ("b", 1, One)][..], NO_ROOM, (None, None)),
+            (&[("a", 1, Zero), ("b", 1, One)], NO_ROOM, (None, None)),
+            (&[("a", 1, One), ("b", 1, One), ("a", 0, One)], NO_ROOM, (None, None)),
+            (&[("a", 1, One), ("b", 1, Zero)], TransactOutcome::Done, (Some(1), None)),
+            (&[("a", 1, One), ("a", 2, One)], TransactOutcome::Done, (Some(2), None)),
+            (&[("a", 1, One), ("a", 0, One), ("b", 1, One)], TransactOutcome::Done, (None, Some(1))),
+        ] {
+            let mut scene = Scene::new(sender, one_retained());
+            assert_eq!(scene.commit(&values(&scene, changes)), outcome, "{sender:?}, {changes:?}");
+            assert_eq!((scene.retained("a"), scene.retained("b")), retained, "{sender:?}, {changes:?}");
+        }
+    }
+}
+
+#[test]
+fn retained_messages_that_grow_too_much_together_leave_the_older_ones() {
+    // With the second limit, only the first message stays in memory.
+    for transaction_bytes_max in [1, 50_000, 1 << 20] {
+        let limits =
+            BrokerConfig { retained_bytes_max: 64 << 10, transaction_bytes_max, ..BrokerConfig::default() };
+        let mut scene = Scene::new(Sender::Transaction, limits);
+        for (bytes, outcome) in [(1, TransactOutcome::Done), (40_000, NO_ROOM)] {
+            let both = values(&scene, &[("a", bytes, Qos::AtLeastOnce), ("b", bytes, Qos::AtLeastOnce)]);
+            assert_eq!(scene.commit(&both), outcome, "{transaction_bytes_max}");
+            assert_eq!((scene.retained("a"), scene.retained("b")), (Some(1), Some(1)));
+        }
+    }
+}
+
+#[test]
+fn a_transaction_is_not_prepared_unless_all_its_retained_messages_fit() {
+    for sender in BOTH {
+        let mut scene = Scene::new(sender, one_retained());
+        let both = values(&scene, &[("a", 1, Qos::AtLeastOnce), ("b", 1, Qos::AtLeastOnce)]);
+        let (conn, _) = scene.ready("sender", &both);
+        let prepare = ClientCommand::Prepare { tag: TAG, transaction: T, xid: "x".into() };
+        assert_eq!(scene.rig.transact(conn, prepare), NO_ROOM, "{sender:?}");
+    }
+}
+
+#[test]
+fn a_large_transaction_is_checked_for_more_retained_topics_than_it_can_remember() {
+    for (retained_messages_max, outcome) in [(300, TransactOutcome::Done), (299, NO_ROOM)] {
+        let limits =
+            BrokerConfig { retained_messages_max, transactions_bytes_max: 4096, ..BrokerConfig::default() };
+        let mut scene = Scene::new(Sender::LargeTransaction, limits);
+        let value = |number| scene.rig.message(&format!("site/state/{number}"), "x", Qos::AtLeastOnce, true);
+        let all: Vec<_> = (0..300).map(value).collect();
+        let (conn, commit) = scene.ready("sender", &all);
+        assert!(scene.rig.broker.transactions.memory_bytes() <= 4096);
+        assert_eq!(scene.rig.transact(conn, commit), outcome);
+    }
+}
