@@ -6,15 +6,18 @@
 //!
 //! Dead letters and what an operator moves are not routed, and have no origin: see `dispatch/named/transfer`.
 
-use tidegate_model::{Qos, SessionKey};
+use std::collections::BTreeMap;
+
+use tidegate_model::{DropCause, Overflow, Qos, SessionKey};
 
 use crate::dispatch::space::NoSpace;
 use crate::journal::Moment;
+use crate::queue::QueueRef;
 use crate::queue::overflow::OverflowOutcome::{self, Accept, DropNew, Refuse};
 
 /// Where a message comes from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum MessageOrigin {
+pub(crate) enum MessageOrigin<'a> {
     /// A client or an operator. It is told of a rejection, and keeps its message or its whole transaction.
     Client(SessionKey),
     /// A bridge. It keeps a rejected message with all behind it, so it must not wait for room that never comes.
@@ -29,7 +32,7 @@ pub(crate) enum MessageOrigin {
     PackCheck(PackSender),
     /// A transaction or a pack that has passed its check as a whole, and cannot be rejected any more.
     Committed {
-        commit: Commit,
+        commit: Commit<'a>,
         /// A queue that has accepted a part of the commit since then accepts the rest too.
         since: Moment,
     },
@@ -37,13 +40,20 @@ pub(crate) enum MessageOrigin {
 
 /// What is published in atomic steps.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Commit {
-    /// A transaction that is committed in one phase, with its client if that is still connected.
-    Transaction(Option<SessionKey>),
+pub(crate) enum Commit<'a> {
+    /// A transaction that is committed in one phase.
+    Transaction {
+        /// `None` if the client has left.
+        client: Option<SessionKey>,
+        skipping: &'a Skipping,
+    },
     /// A prepared transaction, which has promised to take effect whatever has changed since.
     Prepared(Option<SessionKey>),
     Pack(PackSender),
 }
+
+/// The `drop-tail` queues that take nothing of a transaction, each with its reason. The others take all of it.
+pub(crate) type Skipping = BTreeMap<QueueRef, DropCause>;
 
 /// Who has brought a pack.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +68,8 @@ pub(crate) enum PackSender {
 /// One copy of a message, for which its queue or its disk has no room.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Excess {
-    /// What the queue's overflow policy does with the copy.
+    pub(crate) overflow: Overflow,
+    /// What that policy does with the copy.
     pub(crate) by_policy: OverflowOutcome,
     /// Whether the copy has QoS 0, and is queued only because of `keep_qos0`.
     pub(crate) is_kept: bool,
@@ -85,14 +96,16 @@ pub(crate) enum NotRetained {
     StoreFull,
 }
 
-impl MessageOrigin {
+impl MessageOrigin<'_> {
     /// The session that counts as the publisher, for No Local and for statistics.
     #[inline]
     pub(crate) fn publisher(self) -> Option<SessionKey> {
         match self {
             Self::Client(key) | Self::Bridge(key) => Some(key),
             Self::Will | Self::Import | Self::PreparedCheck => None,
-            Self::Committed { commit: Commit::Transaction(client) | Commit::Prepared(client), .. } => client,
+            Self::Committed {
+                commit: Commit::Transaction { client, .. } | Commit::Prepared(client), ..
+            } => client,
             Self::PackCheck(sender) | Self::Committed { commit: Commit::Pack(sender), .. } => sender.client(),
         }
     }
@@ -102,11 +115,19 @@ impl MessageOrigin {
         match (self, copy.by_policy) {
             _ if oversize.is_some_and(|queue| queue.displaces_in_vain) => DropNew,
             // Nothing was promised for QoS 0, so it must not take the room of other publishers.
-            (Self::Committed { commit: Commit::Transaction(_), .. }, Refuse | DropNew) if copy.is_kept => {
+            (Self::Committed { commit: Commit::Transaction { .. }, .. }, Refuse | DropNew)
+                if copy.is_kept =>
+            {
                 DropNew
             }
             // A queue may exceed its limits by one commit.
             (Self::Committed { .. }, Refuse) => Accept,
+            // The check has found that the queue takes all of the transaction.
+            (Self::Committed { commit: Commit::Transaction { .. }, .. }, DropNew)
+                if copy.overflow == Overflow::DropTail =>
+            {
+                Accept
+            }
             (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
             (_, Refuse) if copy.is_kept => DropNew,
             (Self::Will | Self::PreparedCheck, Refuse) => DropNew,
@@ -122,10 +143,17 @@ impl MessageOrigin {
     /// Decides on a copy whose disk has no room, for the reason `cause`.
     pub(crate) fn on_full_disk(self, copy: Excess, cause: NoSpace) -> OverflowOutcome {
         match (self, copy.by_policy) {
-            (Self::Committed { commit: Commit::Transaction(_), .. }, Refuse | DropNew) if copy.is_kept => {
+            (Self::Committed { commit: Commit::Transaction { .. }, .. }, Refuse | DropNew)
+                if copy.is_kept =>
+            {
                 DropNew
             }
             (Self::Committed { .. }, Refuse) => Accept,
+            (Self::Committed { commit: Commit::Transaction { .. }, .. }, DropNew)
+                if copy.overflow == Overflow::DropTail =>
+            {
+                Accept
+            }
             (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
             (_, Refuse) if copy.is_kept => DropNew,
             // A will is dropped at its topic's disk limit (`disk_part`), and rejected only by a full disk.
@@ -141,9 +169,9 @@ impl MessageOrigin {
         match self {
             Self::Will | Self::PreparedCheck => true,
             Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_) => false,
-            Self::Committed { commit: Commit::Transaction(client) | Commit::Prepared(client), .. } => {
-                client.is_none()
-            }
+            Self::Committed {
+                commit: Commit::Transaction { client, .. } | Commit::Prepared(client), ..
+            } => client.is_none(),
             // Packs go on arriving, and would leave nothing for wills and alarms.
             Self::Committed { commit: Commit::Pack(PackSender::Client(_) | PackSender::Bridge), .. } => false,
             Self::Committed { commit: Commit::Pack(PackSender::Operator), .. } => true,

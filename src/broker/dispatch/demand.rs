@@ -8,10 +8,12 @@
 
 use std::collections::BTreeMap;
 
+use tidegate_model::{DropCause, Overflow};
+
 use super::Dispatcher;
 use super::rejection::{FullQueue, Obstacle, Rejection};
 use super::space::Claim;
-use crate::origin::MessageOrigin;
+use crate::origin::{MessageOrigin, Skipping};
 use crate::queue::QueueRef;
 use crate::queue::overflow::{Amount, OverflowOutcome};
 
@@ -72,7 +74,7 @@ impl Dispatcher {
         &self,
         demand: &Demand,
         pending: impl Fn(QueueRef) -> Amount,
-        origin: MessageOrigin,
+        origin: MessageOrigin<'_>,
     ) -> Result<(), Rejection> {
         let mut full = Vec::new();
         for (&reference, &QueueDemand { amount, hardest: claim }) in &demand.by_queue {
@@ -92,6 +94,41 @@ impl Dispatcher {
             }
         }
         Rejection::unless_empty(full)
+    }
+
+    /// The `drop-tail` queues that have no room for all of `demand`, and so take nothing of it. An empty queue
+    /// takes all, or it could never get a transaction above its limits. `settled` leaves a queue with the same commit.
+    pub(crate) fn skipping(
+        &self,
+        demand: &Demand,
+        settled: impl Fn(QueueRef) -> Amount,
+        origin: MessageOrigin<'_>,
+    ) -> Skipping {
+        let mut skipping = Skipping::new();
+        for (&reference, &QueueDemand { amount, hardest }) in &demand.by_queue {
+            let Some(queue) = self.queues.current(reference) else { continue };
+            if queue.overflow() != Overflow::DropTail {
+                continue;
+            }
+
+            let key = reference.key;
+            let settled = settled(reference);
+            let is_empty = queue.messages() <= settled.messages;
+            let before_last = queue.amount() + amount - settled - Amount::of_one(hardest.size);
+            let fits = queue.would_hold(queue.amount() + amount - settled)
+                || self.mosquitto_would_queue(key, before_last);
+            if !is_empty && !fits {
+                skipping.insert(reference, DropCause::QueueFull);
+            } else if let Some((OverflowOutcome::DropNew, _)) =
+                self.verdict_on_disk(key, hardest, OverflowOutcome::Accept, origin)
+            {
+                skipping.insert(
+                    reference,
+                    if hardest.is_kept { DropCause::Qos0DiskFull } else { DropCause::DiskFull },
+                );
+            }
+        }
+        skipping
     }
 }
 

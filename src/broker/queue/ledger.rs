@@ -97,6 +97,12 @@ impl Queue {
             (OverflowOutcome::Accept, _) => DropCause::DiskFull,
             _ => DropCause::QueueFull,
         };
+        self.drop_new_for(cause, message);
+    }
+
+    /// As [`drop_new`](Self::drop_new), for a `cause` that the caller knows.
+    #[inline(never)]
+    pub(crate) fn drop_new_for(&mut self, cause: DropCause, message: &Message) {
         let oversize_bytes = self.is_too_small_for(message.size()).then_some(message.size());
         let counters = self.counters.rare();
         counters.dropped_new += 1;

@@ -90,6 +90,7 @@ impl Broker {
             self.dispatcher.journal.delete(Space::Broker, FROM_BACKUP_KEY.into());
         }
         self.transactions.delete_leftover_owners(&mut self.dispatcher);
+        self.transactions.delete_leftover_skipping(&mut self.dispatcher);
         delete_leftovers(
             &mut self.dispatcher,
             &mut self.transactions,
@@ -158,6 +159,7 @@ impl Broker {
                 restore_method(&mut self.dispatcher, key, value);
                 self.wills.restore_owner(&mut self.dispatcher, key, value);
                 self.transactions.restore_owner(key, value);
+                self.transactions.restore_skipping(&self.dispatcher, key, value);
                 self.links.sharding.restore(key, value);
                 self.dispatcher.with_retained(now, |retained, cx| retained.restore_row(key, value, cx));
                 let Dispatcher { groups, queues, limits, journal, pools, .. } = &mut self.dispatcher;

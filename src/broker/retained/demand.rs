@@ -70,7 +70,7 @@ impl Retained {
         &self,
         demand: &mut RetainedDemand,
         message: &Message,
-        origin: MessageOrigin,
+        origin: MessageOrigin<'_>,
         policy: Policy,
     ) -> Result<(), NotRetained> {
         if !message.retain() || topic::is_queue(message.topic()) {

@@ -66,7 +66,7 @@ impl Retained {
     pub(crate) fn publish(
         &mut self,
         message: &Message,
-        origin: MessageOrigin,
+        origin: MessageOrigin<'_>,
         policy: Policy,
         cx: &mut Context<'_>,
     ) -> Result<Retention, NotRetained> {
@@ -91,7 +91,7 @@ impl Retained {
     pub(crate) fn note_queued(
         &mut self,
         message: &Message,
-        origin: MessageOrigin,
+        origin: MessageOrigin<'_>,
         joined: impl Iterator<Item = SessionKey> + Clone,
         cx: &mut Context<'_>,
     ) {
@@ -134,7 +134,7 @@ impl Retained {
     fn change(
         &mut self,
         message: &Message,
-        origin: MessageOrigin,
+        origin: MessageOrigin<'_>,
         policy: Policy,
         cx: &mut Context<'_>,
     ) -> Option<bool> {
@@ -164,7 +164,7 @@ impl Retained {
     fn outdate(
         &mut self,
         message: &Message,
-        origin: MessageOrigin,
+        origin: MessageOrigin<'_>,
         policy: Policy,
         cx: &mut Context<'_>,
     ) -> bool {
@@ -183,7 +183,7 @@ impl Retained {
     fn update_fingerprint(
         &mut self,
         message: &Message,
-        origin: MessageOrigin,
+        origin: MessageOrigin<'_>,
         policy: Policy,
         journal: &mut Journal,
     ) -> bool {

@@ -2,9 +2,9 @@
 //!
 //! A commit cannot be undone, so all is checked before its first message is published. A queue that has room for
 //! each message alone takes them all, and so may exceed its limits by one transaction. The retained messages
-//! may not exceed theirs, so they need room for all together.
+//! may not exceed theirs, so they need room for all together. A `drop-tail` queue takes all or nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_model::api::TransactOutcome;
 use tidegate_model::{Message, Now, SessionKey};
@@ -15,10 +15,12 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::backpressure::MayWait;
 use crate::dispatch::demand::Demand;
 use crate::dispatch::rejection::Rejection;
-use crate::origin::{MessageOrigin, NotRetained};
+use crate::origin::{MessageOrigin, NotRetained, Skipping};
 use crate::queue::group::unused::QueueHolds;
+use crate::queue::overflow::Amount;
+use crate::queue::{Queue, QueueRef};
 use crate::retained::RetainedDemand;
-use crate::session::transaction::{Action, Transaction};
+use crate::session::transaction::{Action, Settlement, Transaction};
 
 /// Why a transaction, or one more message of it, is not accepted now.
 #[derive(Clone, Copy, Debug)]
@@ -29,16 +31,17 @@ pub(super) enum NotAccepted {
 }
 
 /// A transaction that has passed its check.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Checked {
     /// What the whole transaction asks of its queues.
     pub(super) demand: Demand,
+    pub(super) skipping: Skipping,
 }
 
 impl Checked {
     /// The bytes of memory that this takes.
     pub(super) fn memory(&self) -> u64 {
-        self.demand.memory()
+        self.demand.memory() + 2 * (self.skipping.len() * size_of::<(QueueRef, u32)>()) as u64
     }
 }
 
@@ -86,18 +89,48 @@ pub(super) fn check(
     }
 
     let origin = dispatcher.origin_of(key);
-    check_room(dispatcher, transaction, on_disk, origin, holds, now)
-        .map_err(|rejection| NotAccepted::after(&rejection, dispatcher, may_wait, now))
+    let demand = check_room(dispatcher, transaction, on_disk, origin, holds, now)
+        .map_err(|rejection| NotAccepted::after(&rejection, dispatcher, may_wait, now))?;
+
+    let settled = settled(dispatcher, key, transaction);
+    let skipping =
+        dispatcher.skipping(&demand, |queue| settled.get(&queue).copied().unwrap_or_default(), origin);
+    Ok(Checked { demand, skipping })
+}
+
+/// What the transaction of the session `key` takes out of each queue that limits it. A worker may put a job back in
+/// place of one that it acknowledges.
+fn settled(
+    dispatcher: &Dispatcher,
+    key: SessionKey,
+    transaction: &Transaction,
+) -> BTreeMap<QueueRef, Amount> {
+    let mut counted = BTreeSet::new();
+    let mut by_queue = BTreeMap::<QueueRef, Amount>::new();
+    for action in &transaction.actions {
+        if let Action::Settle { of, delivery, queue, seq, how } = *action
+            && how != (Settlement::Reject { requeue: true })
+            && dispatcher.queues.current(queue).is_some_and(Queue::limits_transactions)
+            && let Some(holder) = holder(dispatcher, key, of)
+            && let Some(slot) = dispatcher.sessions[holder].inflight().get(delivery)
+            && (slot.queue, slot.seq) == (queue, seq)
+            && counted.insert((queue, seq))
+        {
+            let sum = by_queue.entry(queue).or_default();
+            *sum = *sum + Amount::of_one(slot.size);
+        }
+    }
+    by_queue
 }
 
 fn check_room(
     dispatcher: &mut Dispatcher,
     transaction: &Transaction,
     on_disk: &OnDisk,
-    origin: MessageOrigin,
+    origin: MessageOrigin<'_>,
     holds: &mut QueueHolds,
     now: Now,
-) -> Result<Checked, Rejection> {
+) -> Result<Demand, Rejection> {
     fan_out::check(dispatcher, transaction.messages())?;
     let mut demand = check_each(dispatcher, transaction.messages(), origin, holds)?;
     if let Some(spill) = &transaction.spill {
@@ -113,14 +146,14 @@ fn check_room(
     }
 
     dispatcher.check_demand(&demand, |queue| on_disk.pending(queue), origin)?;
-    Ok(Checked { demand })
+    Ok(demand)
 }
 
 /// Checks that the transaction's messages in memory can all be retained. The result takes at most `memory_max` bytes.
 pub(super) fn check_retained(
     dispatcher: &mut Dispatcher,
     transaction: &Transaction,
-    origin: MessageOrigin,
+    origin: MessageOrigin<'_>,
     memory_max: u64,
     now: Now,
 ) -> Result<RetainedDemand, Rejection> {
@@ -137,7 +170,7 @@ pub(super) fn check_retained(
 pub(super) fn check_each<'a>(
     dispatcher: &mut Dispatcher,
     messages: impl Iterator<Item = &'a Message>,
-    origin: MessageOrigin,
+    origin: MessageOrigin<'_>,
     holds: &mut QueueHolds,
 ) -> Result<Demand, Rejection> {
     let mut demand = Demand::default();

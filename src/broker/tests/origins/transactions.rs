@@ -155,3 +155,80 @@ fn a_large_transaction_is_checked_for_more_retained_topics_than_it_can_remember(
         assert_eq!(scene.rig.transact(conn, commit), outcome);
     }
 }
+
+#[test]
+fn a_drop_tail_queue_takes_all_of_a_transaction_or_nothing() {
+    for sender in BOTH {
+        for (present, sizes, counts) in [
+            (&[700][..], [600, 10, 600], (1, 3, 0)),
+            (&[700], [10, 600, 600], (1, 3, 0)),
+            (&[700], [200, 200, 200], (1, 3, 0)),
+            (&[700], [10, 10, 10], (4, 0, 0)),
+            (&[], [600, 600, 600], (3, 0, 0)),
+            (&[], [2000, 10, 600], (3, 0, 0)),
+        ] {
+            let mut scene = Scene::new(sender, small_queue(Overflow::DropTail));
+            scene.put("site/app/old", present);
+            assert_eq!(
+                scene.commit(&sizes.map(|bytes| scene.message("site/app/new", bytes))),
+                TransactOutcome::Done
+            );
+            assert_eq!(scene.counts(), counts, "{sender:?}, {present:?}, {sizes:?}");
+        }
+    }
+}
+
+#[test]
+fn a_drop_tail_queue_takes_no_second_transaction_of_the_same_batch_beyond_its_limit() {
+    let mut scene = Scene::new(Sender::Transaction, one_message(Overflow::DropTail));
+    for (conn, commit) in ["a", "b"].map(|client| scene.ready(client, &scene.behind_other_topics())) {
+        scene.rig.broker.handle(conn, commit, scene.rig.now());
+    }
+    scene.rig.turn();
+    assert_eq!(scene.counts(), (3, 3, 0));
+}
+
+#[test]
+fn a_drop_tail_queue_takes_nothing_of_a_transaction_that_its_disk_has_no_room_for() {
+    for sender in BOTH {
+        let limits = with_queue(QueueLimits { overflow: Overflow::DropTail, ..QueueLimits::default() });
+        let rule =
+            TopicRule { filter: "site/app/capped".into(), durability: Durability::Hold, disk_part: 60 };
+        let mut scene = Scene::new(sender, BrokerConfig { topic_rules: vec![rule], ..limits });
+        scene.fill_disk(70);
+        scene.commit(&["site/app/new", "site/app/capped"].map(|topic| scene.message(topic, 400)));
+        assert_eq!(scene.counts(), (0, 2, 0), "{sender:?}");
+    }
+}
+
+#[test]
+fn a_transaction_may_replace_a_message_of_a_full_drop_tail_queue_that_it_acknowledges() {
+    let limits =
+        QueueLimits { messages_max: Some(2), overflow: Overflow::DropTail, ..QueueLimits::default() };
+    let mut scene = Scene::new(Sender::Transaction, with_queue(limits));
+    scene.put("site/app/old", &[1, 2]);
+    let (app, _) = scene.rig.durable(APP);
+    let first = scene.rig.deliveries(app)[0].id.unwrap();
+
+    scene.rig.begin(app, T);
+    scene.rig.act_publish(app, T, "site/app/new", "again");
+    scene.rig.act(app, T, TransactionAction::Settle(first));
+    scene.rig.commit_transaction(app, T);
+    assert_eq!(scene.counts(), (2, 0, 0));
+}
+
+#[test]
+fn a_drop_tail_queue_takes_nothing_of_a_large_transaction_after_a_restart_either() {
+    let mut scene = Scene::new(Sender::LargeTransaction, one_message(Overflow::DropTail));
+    scene.put("site/app/old", &[1]);
+    let (conn, commit) = scene.ready("sender", &scene.behind_other_topics());
+    scene.rig.auto = false;
+    scene.rig.send(conn, commit);
+    scene.rig.commit(usize::MAX);
+
+    scene.rig.auto = true;
+    scene.rig.kill_and_restart(1);
+    scene.rig.run_timers();
+    assert_eq!((scene.counts(), scene.rig.queue("$queue/other-9").messages), ((1, 3, 0), 1));
+    assert!(!scene.rig.store.durable.rows.keys().any(|(_, key)| key.starts_with(b"skipping/")));
+}

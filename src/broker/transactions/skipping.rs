@@ -1,0 +1,36 @@
+//! The row that says which queues take nothing of a large transaction, while its messages are published.
+//!
+//! Without the row, a queue that has dropped the first messages would take the rest after a restart. A prepared
+//! transaction has no such row, and neither has one that an older release has committed.
+
+use tidegate_model::storage::Space;
+use tidegate_model::{DropCause, QueueId};
+
+use crate::dispatch::Dispatcher;
+use crate::origin::Skipping;
+
+/// The key prefix of the rows. The ID of the transaction's own queue follows, and the value has those of the others.
+const ROW: &[u8] = b"skipping/";
+
+pub(super) fn put(dispatcher: &mut Dispatcher, transaction: QueueId, skipping: &Skipping) {
+    let ids = skipping.keys().filter_map(|queue| dispatcher.queues.current(*queue)?.id());
+    let value = ids.flat_map(|id| id.0.to_be_bytes()).collect();
+    dispatcher.journal.put(Space::Broker, key(transaction), value);
+}
+
+pub(super) fn delete(dispatcher: &mut Dispatcher, transaction: QueueId) {
+    dispatcher.journal.delete(Space::Broker, key(transaction));
+}
+
+/// Reads a row of [`Space::Broker`]. `None`: it is of another kind.
+pub(super) fn read(dispatcher: &Dispatcher, key: &[u8], value: &[u8]) -> Option<(QueueId, Skipping)> {
+    let transaction = QueueId(u32::from_be_bytes(key.strip_prefix(ROW)?.try_into().ok()?));
+    let ids = value.as_chunks().0.iter().map(|id| QueueId(u32::from_be_bytes(*id)));
+    let queues = ids.filter_map(|id| dispatcher.queues.by_id().get(&id));
+    let skipping = queues.map(|key| (dispatcher.queues.reference(*key), DropCause::QueueFull));
+    Some((transaction, skipping.collect()))
+}
+
+fn key(transaction: QueueId) -> Box<[u8]> {
+    [ROW, &transaction.0.to_be_bytes()].concat().into()
+}
