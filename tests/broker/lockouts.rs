@@ -22,7 +22,8 @@ fn gets_in(gateway: &Gateway, login: &Login) -> bool {
 /// The exit code and the output of `check`.
 fn check(place: Place) -> (Option<i32>, String) {
     let (_, folder) = place.write_config().options();
-    let done = run_program(&["check", "--config", "tidegate.toml", "--data-dir", "data"], folder.path());
+    let [config, data] = ["tidegate.toml", "data"].map(|name| folder.path().join(name).display().to_string());
+    let done = run_program(&["check", "--config", &config, "--data-dir", &data], folder.path());
     (done.status.code(), done.output)
 }
 

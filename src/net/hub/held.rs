@@ -10,8 +10,8 @@
 use std::collections::VecDeque;
 
 use tidegate_broker::NotNow;
-use tidegate_model::api::TransactionAction;
 use tidegate_broker::queue::flow_control::Wait;
+use tidegate_model::api::TransactionAction;
 use tidegate_model::limits::HELD_COMMANDS_PART;
 use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Mono};
 
