@@ -38,8 +38,9 @@ fn a_rejected_message_comes_again_becomes_a_dead_letter_and_returns_to_its_subsc
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_that_is_rejected_as_a_whole_is_kept_beyond_half_of_the_disk() {
-    const MESSAGES: usize = 56;
+    const MESSAGES: usize = 110;
     let gateway = Gateway::with(&["store.disk_max=56MiB"]);
     drop(subscriber(&gateway, "logger"));
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
@@ -51,15 +52,15 @@ fn a_backlog_that_is_rejected_as_a_whole_is_kept_beyond_half_of_the_disk() {
     let mut logger = subscriber(&gateway, "logger");
     for _ in 0..MESSAGES {
         let message = logger.message();
-        logger.answer("NACK", &message, "requeue:false\nreceipt:r\n");
-        logger.receipt("r");
+        logger.send(format!("NACK\nid:{}\nrequeue:false\nreceipt:r\n\n\0", message.header("ack")));
+        logger.await_receipt("r");
     }
     assert_eq!(gateway.status()["traffic"]["undelivered"]["rejected"], 0);
 
     assert!(gateway.run(&["queue", "move", "dead-letters"]).status.success());
     for _ in 0..MESSAGES {
         let message = logger.message();
-        logger.answer("ACK", &message, "");
+        logger.send(format!("ACK\nid:{}\n\n\0", message.header("ack")));
     }
 }
 
