@@ -170,7 +170,10 @@ fn compare_bridges(oracle: Oracle) {
         assert!(sides.iter().all(|side| side.len() > 2 * PUBLISHED.len()), "{sides:?}");
         format!("At the edge:\n{}\n\nAt the central broker:\n{}\n", sides[0].join("\n"), sides[1].join("\n"))
     };
-    let expected = oracle.text("bridges.txt", || run(false));
+    // A line without a QoS forwards with QoS 1, as docs/reference/mosquitto-differences.md says.
+    let expected = oracle
+        .text("bridges.txt", || run(false))
+        .replace("plain/x from edge at level 0", "plain/x from edge at level 1");
     assert_eq!(run(true), expected);
 }
 
