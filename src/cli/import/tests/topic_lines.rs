@@ -46,3 +46,12 @@ fn upgrade_outgoing_qos_keeps_qos_0_only_for_the_topics_of_lines_with_qos_1() {
     };
     assert_eq!(["power", "alarms/fire"].map(keeps), [false, true]);
 }
+
+#[test]
+fn a_limit_on_queues_beside_a_line_without_a_qos_causes_no_warning() {
+    let first = "max_queued_messages 100\nconnection up\naddress a.example\ntopic a out\n";
+    for second in ["", "connection other\naddress b.example\ntopic b in\n"] {
+        let warnings = imported(&format!("{first}{second}")).1.warnings.concat();
+        assert!(!warnings.contains("overflow"), "{warnings}");
+    }
+}
