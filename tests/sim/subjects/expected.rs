@@ -222,6 +222,8 @@ fn an_overdue_device_is_not_also_reported_as_silent() {
             let deadlines = devices.iter().map(Client::next_deadline).chain([gateway.next_deadline(), end]);
             net.now = net.now.max(deadlines.fold(net.next_arrival(), u64::min));
         }
+        let process = gateway.process.as_ref().unwrap();
+        process.hub().sample_history(process.now(&net));
     }
 
     let problems = gateway.process.unwrap().overview(&net).health.problems;
