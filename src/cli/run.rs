@@ -55,7 +55,7 @@ pub fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     let journal = variable("JOURNAL_STREAM");
     let log_file = open_log_file(&mut loaded);
     let log = logging::start(&loaded.settings.log, log_file, level.as_deref(), journal.as_deref())?;
-    announce(&loaded, access.rules.memory_part());
+    announce(&loaded, loaded.settings.access_memory_parts(&access));
     for error in wrong.iter().take(WRONG_LINES_SHOWN) {
         tracing::error!("one user cannot log in: {error}; then run: tidegate reload");
     }
@@ -168,11 +168,11 @@ fn some_listener_works(settings: &Settings) -> Result<(), SettingsError> {
     first.map_or(Ok(()), |what| Err(SettingsError::whole(what)))
 }
 
-fn announce(loaded: &Loaded, access_part: Option<(String, u64)>) {
+fn announce(loaded: &Loaded, access_parts: Vec<(String, u64)>) {
     let files: Vec<_> = loaded.files.iter().map(|file| file.display().to_string()).collect();
     let mut parts =
         memory_parts(&loaded.settings.limits, &loaded.settings.bridges, &loaded.settings.listeners);
-    parts.extend(access_part);
+    parts.extend(access_parts);
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         commit = crate::COMMIT,

@@ -36,6 +36,13 @@ impl Settings {
         Roster::of(self, access).devices
     }
 
+    /// The parts of the worst-case memory sum that depend on the ACL and password files.
+    pub fn access_memory_parts(&self, access: &Access) -> Vec<(String, u64)> {
+        let bytes: usize = self.expected_devices(access).iter().map(ExpectedDevice::memory).sum();
+        let devices = (bytes > 0).then(|| ("expected devices".to_owned(), bytes as u64));
+        access.rules.memory_part().into_iter().chain(devices).collect()
+    }
+
     /// Warnings about names that match nobody, and about devices that get no state topic.
     pub(crate) fn expect_warnings(&self, access: &Access) -> Vec<String> {
         let mut warnings = Roster::of(self, access).warnings;

@@ -173,6 +173,7 @@ fn each_screen_names_an_overdue_device_while_the_probes_pass() {
         ("why freezer-1", "freezer-1 has been overdue for"),
         ("why esp-freezer-1", "freezer-1 has been overdue for"),
         ("clients", "freezer-1 user overdue"),
+        ("check --show", "expected devices"),
     ] {
         let output = gateway.run(&command.split(' ').collect::<Vec<_>>()).output;
         assert!(unwrapped(&output).contains(said), "{command}: {output}");
