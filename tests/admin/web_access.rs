@@ -221,7 +221,8 @@ fn viewers_hear_of_the_gateway_every_two_seconds_from_one_answer_that_goes_on() 
     let session = site.log_in();
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, site.port)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    write!(stream, "GET /api/v1/live HTTP/1.1\r\nHost: localhost\r\n{session}\r\n\r\n").unwrap();
+    write!(stream, "GET /api/v1/live HTTP/1.1\r\nHost: localhost:{}\r\n{session}\r\n\r\n", site.port)
+        .unwrap();
     let mut heard = String::new();
     let mut chunk = [0; 4096];
     while heard.matches("event: ").count() < 2 {

@@ -67,7 +67,8 @@ fn an_operator_acts_a_viewer_looks_and_a_device_stays_outside() {
         assert_eq!((code(&bob), code("Cookie: x=y")), (403, 401), "{request}");
         assert!(![401, 403].contains(&code(&ann)), "{request}");
     }
-    assert_eq!(site.ask("GET /api/v1/clients", &[&ann, "Host: pier7.example.com"], "").0, 200);
+    let host = format!("Host: pier7.example.com:{}", site.port);
+    assert_eq!(site.ask("GET /api/v1/clients", &[&ann, &host], "").0, 200);
     let program = |sent: &str| {
         let sent = format!("Authorization: Basic {}", STANDARD.encode(sent));
         site.ask("GET /api/v1/clients", &[&sent], "").0

@@ -35,7 +35,7 @@ fn an_error_keeps_the_field_of_a_filter_but_not_the_buttons_of_a_deleted_queue()
 
     go(&mut browser, "queue/jobs");
     shows(&mut browser, "Delete all…");
-    assert!(gateway.run(&["queue", "delete", "jobs", "--yes"]).status.success());
+    assert!(gateway.run(&["queue", "delete", "jobs"]).status.success());
     shows(&mut browser, "There is no queue");
     assert!(!text(&mut browser).contains("Delete all…"));
 }

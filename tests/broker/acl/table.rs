@@ -291,7 +291,7 @@ fn move_messages(site: &Site) -> Rest {
 /// A response that goes on; `None`: it was refused.
 pub(super) fn stream(site: &Site, path: &str, login: &str) -> Option<Box<dyn Stream>> {
     let mut stream = site.connect();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n{login}\r\n\r\n").unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost:{}\r\n{login}\r\n\r\n", site.port).unwrap();
     let mut status = [0; 12];
     stream.read_exact(&mut status).unwrap();
     status.ends_with(b"200").then_some(stream)
