@@ -52,9 +52,11 @@ impl<'a> KnownClient<'a> {
         (known.session.is_some() || known.record.is_some()).then_some(known)
     }
 
-    /// The first connected STOMP client whose `client-id` header is `header`.
+    /// The first connected STOMP client whose `client-id` header is `header`. A client whose user has that name is
+    /// found among the clients of that user.
     fn with_header(hub: &'a Hub, header: &str, names: UserNames) -> Option<Self> {
-        let is_meant = |known: &Self| stomp_client_id(hub, known.conn()) == Some(header);
+        let is_meant =
+            |known: &Self| stomp_client_id(hub, known.conn()) == Some(header) && known.user != Some(header);
         Self::all(hub, false, names).filter(is_meant).find(|known| hub.broker().is_client(known.name))
     }
 
