@@ -41,9 +41,9 @@ export async function loadDevice({ name }) {
     userClients(name, details),
     client
       ? columns(
-        [connection(client, now), connections(details, now), session(client, details, now), subscriptions(details),
-          transactions(details)],
-        [traffic(client), topics(details, now), acl(details), !client.link && details.rules && aclCheck(client)])
+        [connection(client, now), connections(details, now), session(client, details, now), subscriptions(details)],
+        [transactions(details), traffic(client), topics(details, now), acl(details),
+          !client.link && details.rules && aclCheck(client)])
       : last
         ? columns([connections(details, now)], [lastLogin(details, last), topics(details, now), acl(details)])
         : topics(details, now),
