@@ -172,7 +172,10 @@ fn an_entry_without_a_root_for_clients_signs_no_login() {
 #[ignore = "peer version"]
 fn an_entry_without_a_root_for_clients_signs_no_login_in_the_installed_mosquitto() {
     let Some([mosquitto, _]) = tools::mosquitto() else { return };
-    assert_devices(&mosquitto, &cases::of_outsiders());
+    // Once OpenSSL has found a CA in the file, it looks for the rest of the chain only there.
+    let mut cases = cases::of_outsiders();
+    cases.retain(|case| case.label != "an entry completes the chain");
+    assert_devices(&mosquitto, &cases);
 }
 
 #[test]
