@@ -151,16 +151,14 @@ fn a_later_change_with_passwd_wins_over_the_web_ui() {
 }
 
 #[test]
-fn passwd_warns_while_a_line_of_an_older_release_still_wins() {
+fn a_line_of_the_web_ui_without_a_fingerprint_counts_until_its_user_changes() {
     let mut site = site();
     site.gateway.stop();
     let folder = site.gateway.folder().to_owned();
     passwd(&folder, &["data/passwords", "--batch"], "pump:web\n");
-    let said = passwd(&folder, &["passwords", "pump"], "again\n");
-    assert!(said.contains("this does not count") && said.contains("data/passwords"), "{said}");
     site.gateway.restart();
     assert!(gets_in(&site, "pump", "web"));
-    assert!(!passwd(&folder, &["passwords", "pump"], "again\n").contains("warning"));
+    passwd(&folder, &["passwords", "pump"], "again\n");
     reload(&site.gateway);
     assert!(gets_in(&site, "pump", "again"));
 }
