@@ -17,8 +17,10 @@ use super::sync::expire_alike;
 use crate::journal::Journal;
 
 /// The key prefix of the rows. The hash of the topic follows, and the value is the hash of the content, then the
-/// expiry if there is one.
+/// expiry or [`NEVER`]. A row of 0.15.0 ends after the hash.
 const ROW: &[u8] = b"unretained/";
+/// The stored expiry of a message that has none.
+const NEVER: Wall = Wall(u64::MAX);
 /// The most fingerprints. They take about one MiB.
 const FINGERPRINTS_MAX: usize = 16_384;
 
@@ -31,6 +33,7 @@ pub(super) struct Fingerprints {
 #[derive(Clone, Copy, Debug)]
 struct Fingerprint {
     content: u64,
+    /// `None`: unknown, so any expiry matches.
     expires: Option<Wall>,
 }
 
@@ -38,9 +41,10 @@ impl Fingerprints {
     /// Whether the message equals the last one on its topic, which had not expired when this one came.
     pub(super) fn contains(&self, message: &Message) -> bool {
         self.by_topic.get(&fnv(message.topic_bytes())).is_some_and(|known| {
-            known.expires.is_none_or(|at| at > message.published())
-                && expire_alike(known.expires, message.expires())
-                && known.content == content_hash(message)
+            let fits = |at: Wall| {
+                at > message.published() && expire_alike((at != NEVER).then_some(at), message.expires())
+            };
+            known.expires.is_none_or(fits) && known.content == content_hash(message)
         })
     }
 
@@ -56,11 +60,11 @@ impl Fingerprints {
         }
 
         let content = content_hash(message);
-        let expires = message.expires();
-        self.by_topic.insert(topic, Fingerprint { content, expires });
+        let expires = message.expires().unwrap_or(NEVER);
+        self.by_topic.insert(topic, Fingerprint { content, expires: Some(expires) });
         if is_stored {
-            let numbers = std::iter::once(content).chain(expires.map(|at| at.0));
-            journal.put(Space::Broker, row_key(topic), numbers.flat_map(u64::to_be_bytes).collect());
+            let value = [content.to_be_bytes(), expires.0.to_be_bytes()].concat();
+            journal.put(Space::Broker, row_key(topic), value.into());
         }
     }
 
@@ -124,6 +128,18 @@ mod tests {
         let head = MessageHead { properties: Some(Box::new(properties)), ..MessageHead::default() };
         for other in [message("t", b"close"), message("u", b"open"), Message::new("t", b"open", head)] {
             assert!(!unretained.contains(&other));
+        }
+    }
+
+    #[test]
+    fn only_a_row_without_an_expiry_matches_any_expiry() {
+        let command =
+            Message::new("t", b"open", MessageHead { expires: Some(Wall(9)), ..MessageHead::default() });
+        let content = content_hash(&command).to_be_bytes();
+        for (expiry, matches) in [(&[][..], true), (&NEVER.0.to_be_bytes()[..], false)] {
+            let mut fingerprints = Fingerprints::default();
+            fingerprints.restore(&row_key(fnv(b"t")), &[&content[..], expiry].concat());
+            assert_eq!(fingerprints.contains(&command), matches);
         }
     }
 

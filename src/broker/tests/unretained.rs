@@ -324,3 +324,16 @@ fn an_acknowledged_message_has_deleted_its_unloaded_value() {
     assert_eq!(outcomes(&mut rig, bridge), [PublishOutcome::NoSubscribers]);
     assert_eq!(rig.store.durable.rows_of(Space::Retained), 1);
 }
+
+#[test]
+fn a_copy_that_differs_only_in_its_path_mark_is_no_news() {
+    let (mut rig, lamp) = site(BrokerConfig::default());
+    let bridge = bridge(&mut rig);
+    for mark in ["central", "central#0123abcd"] {
+        let user = vec![(tidegate_model::link::VIA_PROPERTY.into(), mark.into())];
+        let properties = tidegate_model::Properties { user, ..Default::default() };
+        let copy = rig.message("t/b", "open", Qos::AtLeastOnce, true).with_properties(properties);
+        replay_message(&mut rig, bridge, copy);
+    }
+    assert_eq!(rig.drain(lamp), ["open"]);
+}

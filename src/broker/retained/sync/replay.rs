@@ -7,6 +7,7 @@
 //! topics that can come in stay open until the replay ends.
 
 use tidegate_model::api::ReplayKind;
+use tidegate_model::link::VIA_PROPERTY;
 use tidegate_model::{Message, Properties, SessionKey, Wall, topic};
 
 use super::bridge::{Bridge, Link};
@@ -87,8 +88,13 @@ impl Link {
     }
 }
 
+/// Path marks are not compared: they change when a gateway on the way is renamed or upgraded.
 fn is_same(local: &Message, copy: &Message) -> bool {
-    let properties = |of: &Message| of.properties().map(Properties::of_publisher).unwrap_or_default();
+    let properties = |of: &Message| {
+        let mut properties = of.properties().map(Properties::of_publisher).unwrap_or_default();
+        properties.user.retain(|(name, _)| &**name != VIA_PROPERTY);
+        properties
+    };
     local.payload() == copy.payload()
         && expire_alike(local.expires(), copy.expires())
         && properties(local) == properties(copy)
