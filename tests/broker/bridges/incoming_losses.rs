@@ -25,40 +25,21 @@ fn reading(central: &Gateway, site: &Gateway) -> (Client, Message) {
 }
 
 #[test]
-fn a_command_with_a_copied_path_mark_is_logged_once_with_a_remedy_that_check_accepts() {
-    for (prefix, may_turn_off) in [("site/", true), ("", false)] {
-        let central = Gateway::start();
-        let mut site = GatewayOptions::new().config(&config(&central, prefix)).start();
-        let (mut program, reading) = reading(&central, &site);
-        let command = Message { topic: format!("{prefix}down/valve"), ..reading };
-        for _ in 0..2 {
-            program.publish(&command).unwrap();
-        }
-        site.await_status("both drops", |status| {
-            (status["links"][0]["counters"]["loops_dropped"] == 2).then_some(())
-        });
-        let line = site.await_line(&["as the bridge's own", "harmless", "down/valve"]);
-        assert_eq!(line.contains("mark_path = false"), may_turn_off, "{line}");
-        site.stop();
-        assert_eq!(site.log().matches("as the bridge's own").count(), 1);
-    }
-}
-
-#[test]
-fn a_second_bridge_that_makes_the_mark_necessary_changes_the_remedy_without_a_reconnect() {
+fn a_reading_that_a_program_sends_back_unchanged_is_dropped_and_logged_once() {
     let central = Gateway::start();
-    let first = config(&central, "site/");
-    let site = GatewayOptions::new().config(&first).start();
+    let mut site = GatewayOptions::new().config(&config(&central, "site/")).start();
     let (mut program, reading) = reading(&central, &site);
-    let second = format!(
-        "[[bridge]]\nname = 'other'\nurl = 'mqtt://{}'\nclient_id = 'gateway'\n[[bridge.in]]\nfilter = 'up/#'\n",
-        nowhere()
-    );
-    reload(&site, &(first + &second));
-    program.publish(&Message { topic: "site/down/valve".into(), ..reading }).unwrap();
-    assert!(!site.await_line(&["as the bridge's own"]).contains("mark_path"));
-    let link = &site.status()["links"][0];
-    assert_eq!([&link["acked"], &link["reconnects"]], [1, 0]);
+    let returned = Message { topic: "site/down/up/t".into(), ..reading };
+    for _ in 0..2 {
+        program.publish(&returned).unwrap();
+    }
+
+    site.await_status("both drops", |status| {
+        (status["links"][0]["counters"]["loops_dropped"] == 2).then_some(())
+    });
+    site.await_line(&["as the bridge's own", "harmless", "down/up/t", "gateway_id"]);
+    site.stop();
+    assert_eq!(site.log().matches("as the bridge's own").count(), 1);
 }
 
 #[test]
