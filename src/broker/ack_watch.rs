@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tidegate_model::{ConnId, Mono, QueueKey, SessionKey};
 
-use crate::dispatch::delays::Delays;
+use crate::dispatch::named::delays::Delays;
 use crate::session::queues::SessionQueues;
 
 const STALL: Duration = Duration::from_secs(60);

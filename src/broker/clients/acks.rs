@@ -5,7 +5,7 @@ use tidegate_model::{CloseReason, Now, SessionKey};
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::acks::AckOutcome;
+use crate::dispatch::deliver::acks::AckOutcome;
 
 impl Broker {
     /// Runs `take`, which handles an acknowledgement in the dispatcher. Then reports progress to sharding, or

@@ -8,7 +8,7 @@ use tidegate_model::{ClientEvent, GroupKey, Now, ReplyTag, SessionKey, Subscribe
 
 use super::verbose;
 use crate::Broker;
-use crate::dispatch::backpressure::Handled;
+use crate::dispatch::publish::backpressure::Handled;
 use crate::journal::Moment;
 use crate::session::RetainedJob;
 use crate::session::rows::{encode_subscription, numbered_key};

@@ -9,7 +9,7 @@ use tidegate_model::{ConnId, DeliveryId, Message, MessageHead, PublishOutcome, Q
 
 use super::Session;
 use super::prepared_rows::spill_row;
-use crate::dispatch::demand::Demand;
+use crate::dispatch::publish::demand::Demand;
 use crate::queue::QueueRef;
 use crate::queue::group::table::Groups;
 use crate::queue::group::unused::QueueHolds;

@@ -14,8 +14,8 @@ use tidegate_model::{BrokerConfig, Message, Now, Qos, pack};
 
 use super::{Arrival, Setback, Unpack};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::backpressure::MayWait;
 use crate::dispatch::named::dead_letters::{Reason, dead_letter, property};
+use crate::dispatch::publish::backpressure::MayWait;
 use crate::dispatch::space::Claim;
 use crate::operate::OperateError;
 

@@ -11,7 +11,7 @@ use super::streams::Turn;
 use super::unwanted::Unwanted;
 use super::{Arrival, Setback, Unacknowledged, Unpack};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::backpressure::MayWait;
+use crate::dispatch::publish::backpressure::MayWait;
 use crate::router::{Route, Sink};
 
 impl Unpack {

@@ -1,4 +1,4 @@
-//! The ways out of [`Delays`](crate::dispatch::delays::Delays): back into a named queue, to a durable
+//! The ways out of [`Delays`](super::delays::Delays): back into a named queue, to a durable
 //! subscription, or out of the queue for a limit or an operator.
 
 use tidegate_model::status::UndeliveredCause;

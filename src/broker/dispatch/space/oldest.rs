@@ -15,7 +15,7 @@ use tidegate_model::{Overflow, QueueKey};
 
 use super::files::FileId;
 use super::{Disk, NEARLY_EMPTY_BYTES, NoSpace, REPLACING_EIGHTHS};
-use crate::dispatch::owners::Owners;
+use crate::dispatch::queues::owners::Owners;
 use crate::queue::table::Queues;
 use crate::queue::{Load, Queue, QueueRef};
 

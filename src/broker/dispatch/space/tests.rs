@@ -1,7 +1,7 @@
 use tidegate_model::Overflow;
 
 use super::*;
-use crate::dispatch::owners::fixture::Tables;
+use crate::dispatch::queues::owners::fixture::Tables;
 
 const MEGA: u32 = 1 << 20;
 

@@ -1,0 +1,166 @@
+//! Where the path of a message asks the parts that serve bridges: the ledgers and the watches of alarms.
+
+pub(crate) mod alarms;
+pub(crate) mod ids;
+pub(crate) mod keep_qos0;
+pub(crate) mod ledgers;
+
+use smallvec::SmallVec;
+use tidegate_model::api::Account;
+use tidegate_model::link::is_answer;
+use tidegate_model::link::ledger::Inflow;
+use tidegate_model::{ClientEvent, DeliveryOptions, DropCause, Message, Now, Outflow, SessionKey};
+use tidegate_model::{DeliveryId, topic};
+
+use super::Dispatcher;
+use super::deliver::acks::AckOutcome;
+use super::deliver::qos0_delivery;
+use super::named::dead_letters::{DeadLetter, Reason};
+use crate::journal::Moment;
+use crate::placement::Placements;
+use crate::retained::Deferral;
+use crate::router::{Route, Sink};
+use crate::session::inflight::Slot;
+use crate::session::queues::SessionQueues;
+use ids::Ids;
+use ledgers::Ledgers;
+
+impl Dispatcher {
+    #[inline]
+    pub(crate) fn session_queues(&self) -> SessionQueues<'_> {
+        SessionQueues { sessions: &self.sessions, groups: &self.groups, queues: &self.queues }
+    }
+
+    pub(crate) fn ledgers(&self) -> &Ledgers {
+        &self.ledgers
+    }
+
+    pub(crate) fn ids_mut(&mut self) -> &mut Ids {
+        &mut self.ids
+    }
+
+    pub(crate) fn placements_mut(&mut self) -> &mut Placements {
+        &mut self.placements
+    }
+
+    /// Registers a bridge's request to be told who publishes the next messages of high priority. `key` is the
+    /// bridge's session for that priority.
+    pub(crate) fn watch_alarms(&mut self, key: SessionKey) {
+        let Self { sessions, alarm_watches, effects, .. } = self;
+        alarm_watches.retain(|conn| sessions.of_conn(conn).is_some());
+        if let Some(conn) = sessions[key].conn()
+            && let Some(answer) = alarm_watches.ask(conn)
+        {
+            effects.push(answer);
+        }
+    }
+
+    /// Reports the publisher of an accepted message to each watching bridge that forwards it with high
+    /// priority.
+    #[inline(never)]
+    pub(super) fn note_alarm(&mut self, message: &Message, publisher: Option<SessionKey>, routes: &[Route]) {
+        for route in routes {
+            match route.sink {
+                Sink::Session(key) => self.report_alarm(key, route, message, publisher),
+                // What a queue binds is not forwarded.
+                Sink::Group(group) if topic::is_queue(message.topic()) => {
+                    let bridges: SmallVec<[SessionKey; 4]> =
+                        self.groups[group].bridges(&self.sessions).collect();
+                    for key in bridges {
+                        self.report_alarm(key, route, message, publisher);
+                    }
+                }
+                Sink::Group(_) => {}
+            }
+        }
+    }
+
+    /// Reports the publisher to the session `key`, if that watches alarms and gets the message by `route`.
+    #[inline]
+    fn report_alarm(
+        &mut self,
+        key: SessionKey,
+        route: &Route,
+        message: &Message,
+        publisher: Option<SessionKey>,
+    ) {
+        if let Some(conn) = self.sessions[key].conn()
+            && self.alarm_watches.is_watched(conn)
+            && self.grant_for(key, route, message, publisher).is_some()
+        {
+            let client = publisher.map(|publisher| &**self.sessions[publisher].client_id());
+            if let Some(answer) = self.alarm_watches.published(conn, client, message) {
+                self.effects.push(answer);
+            }
+        }
+    }
+
+    /// Counts an unqueued QoS 0 message in its bridge's ledger. Returns `true` if the message was also dealt
+    /// with: dropped, or delayed until a disk write ends. With `false` the caller delivers it.
+    #[inline(never)]
+    pub(super) fn intercept_unqueued(
+        &mut self,
+        key: SessionKey,
+        inflow: Inflow,
+        message: &Message,
+        options: &DeliveryOptions,
+    ) -> bool {
+        let session = &self.sessions[key];
+        let queue = &mut self.queues[session.queue()];
+        if is_answer(message) || queue.ledger().is_none() {
+            return false;
+        }
+        queue.unqueued_entered(inflow);
+        if session.ready().is_none() {
+            let cause =
+                if session.is_congested() { DropCause::Qos0Congested } else { DropCause::Qos0Offline };
+            queue.unqueued_left_with(Outflow::Dropped(cause), 1, message);
+            return true;
+        }
+        match self.retained.defer_qos0(session, message, options.retain, &self.journal) {
+            None => return false,
+            Some(Deferral::Dropped) => {
+                self.stats.dropped_congested += 1;
+                queue.unqueued_left_with(Outflow::Dropped(DropCause::Qos0Congested), 1, message);
+            }
+            Some(Deferral::Until(at)) => {
+                self.stats.delivered[0] += 1;
+                self.stats.delivered_bytes += u64::from(message.size());
+                let delivery = qos0_delivery(message, options.clone());
+                let after = at.and(self.qos0_order.leaves_at().unwrap_or(Moment::PAST));
+                self.send_ordered(key, after, ClientEvent::Deliver(delivery));
+            }
+        }
+        true
+    }
+
+    /// Enters into a bridge's ledger what became of messages that the central broker did not acknowledge, and
+    /// settles their delivery if they have one.
+    #[inline(never)]
+    pub(crate) fn account(&mut self, key: SessionKey, account: &Account, now: Now) -> AckOutcome {
+        let Account { delivery, outflow, messages, last } = account;
+        if *outflow == Outflow::Expired {
+            self.stats.expired_in_bridge += u64::from(*messages);
+        }
+        let queue = &mut self.queues[self.sessions[key].queue()];
+        let Some(id) = delivery else {
+            queue.unqueued_left_with(*outflow, (*messages).into(), last);
+            return AckOutcome::Other;
+        };
+        queue.note_topic(*outflow, last);
+        // A job may expire while the bridge holds it, and its queue may keep those that expire.
+        if *outflow == Outflow::Expired
+            && let Some(Slot { queue, held: Some(held), .. }) = self.job_in_flight(key, *id)
+            && self.enqueue_dead(queue, &held, Reason::Expired, now) == DeadLetter::Enqueued
+        {
+            return self.settle(key, *id, Outflow::DeadLetter, now);
+        }
+        self.settle(key, *id, *outflow, now)
+    }
+
+    /// The session's delivery `id`, if it comes from a named queue.
+    pub(crate) fn job_in_flight(&self, key: SessionKey, id: DeliveryId) -> Option<Slot> {
+        let slot = self.sessions[key].inflight().get(id);
+        slot.filter(|slot| self.groups.named_queue_of(slot, &self.queues).is_some()).cloned()
+    }
+}

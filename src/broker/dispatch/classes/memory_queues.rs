@@ -1,0 +1,174 @@
+//! The queues for topics of the class `memory`, whose messages are never written.
+//!
+//! Each session that gets such messages has one more queue for them: a group with the session as its only
+//! member. It is bounded like any other queue without a copy in the store, and where those go to disk, it
+//! drops its oldest messages. It ends with the session, or with the process. A named queue and a shared
+//! subscription keep one order for all their messages, so they store these like others.
+
+use tidegate_model::{
+    DropCause, Durability, GroupKey, Message, Now, Overflow, Qos, QueueKey, QueueLimits, Seq, SessionKey,
+    SubscribeOptions,
+};
+
+use super::Treatment;
+use crate::dispatch::Dispatcher;
+use crate::queue::group::{Group, Member};
+use crate::queue::window::{Entry, added_memory};
+use crate::queue::{Discard, Owner, Queue};
+use crate::router::{Route, Sink};
+use crate::session::Outgoing;
+use crate::session::inflight::Held;
+
+/// The name of a client's memory queue in the status is this prefix, followed by the client ID.
+const MEMORY_PREFIX: &str = "$memory/";
+
+impl Dispatcher {
+    /// Whether this topic's messages are stored on disk, and up to which fill level.
+    pub(crate) fn treatment_of(&mut self, topic: &str) -> Treatment {
+        self.classes.treatment_of(topic, &mut self.router)
+    }
+
+    /// The durability that the topic rules give to this topic.
+    pub(crate) fn durability_of(&mut self, topic: &str) -> Durability {
+        self.classes.durability_of(topic, &mut self.router)
+    }
+
+    /// Makes sessions deliver their stored messages first if the topic rules have changed since the previous
+    /// run, whose hash of them is `stored`.
+    pub(crate) fn compare_rules(&mut self, stored: Option<u64>) {
+        self.classes.compare_rules(stored, &mut self.sessions, &self.queues, &mut self.journal);
+    }
+
+    /// Creates the queue for `memory` topics, if missing, in each session that `routes` reach with QoS 1 or
+    /// 2.
+    pub(crate) fn make_memory_queues(&mut self, routes: &[Route]) {
+        for route in routes {
+            if let Sink::Session(key) = route.sink
+                && route.grant.qos != Qos::AtMostOnce
+            {
+                self.make_memory_queue(key);
+            }
+        }
+    }
+
+    /// Creates the session's queue for topics with the durability `memory`, unless it has one.
+    pub(crate) fn make_memory_queue(&mut self, session: SessionKey) {
+        if self.sessions[session].memory_group().is_some() {
+            return;
+        }
+        let name = format!("{MEMORY_PREFIX}{}", self.sessions[session].client_id());
+        let own = self.limits.limits_of_session(self.sessions[session].client_id()).limits;
+        let limits = QueueLimits { overflow: Overflow::DropHead, ..own };
+        // A session owns only one queue, so this one belongs to a group with the session as its only member.
+        let key = self.groups.next_key();
+        let serial = self.queues.new_serial();
+        let queue = self.queues.insert(Queue::new(Owner::Group(key), serial, None, limits));
+        self.ledgers.open(self.sessions[session].client_id(), queue, &mut self.queues[queue]);
+        let key = self.groups.insert_unlisted(Group::new(&name, "", queue));
+        let all = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
+        let member = Member {
+            session,
+            qos: all.qos,
+            retain_as_published: true,
+            subscription_id: None,
+            consumer: None,
+        };
+        self.groups.join(key, member, &mut self.sessions);
+        self.sessions[session].attach_memory_group(key);
+    }
+
+    /// Removes the memory queue of a session that ends, with its messages.
+    pub(crate) fn end_memory_queue(&mut self, key: SessionKey, now: Now) {
+        if let Some(group) = self.sessions[key].detach_memory_group() {
+            self.leave_group(key, group, None, now);
+        }
+    }
+
+    /// Makes room for `message` in a queue for `memory` topics: first by evicting cached messages of stored
+    /// queues, then by dropping the queue's own oldest messages.
+    pub(crate) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {
+        let added = added_memory(message);
+        if !self.budget.has_room(added) {
+            self.reclaim(added);
+        }
+        while self.is_short_of_memory(key, message) && self.drop_oldest(key, DropCause::MemoryFull) {}
+    }
+
+    /// Delivers from a session's queue for `memory` topics while the client has room for more in flight.
+    pub(crate) fn pump_memory(&mut self, key: GroupKey, now: Now) {
+        let group = &self.groups[key];
+        let Some(session) = group.members().first().map(|member| member.session) else { return };
+        let queue = group.queue();
+        if self.delays.holds_back(queue) && !self.redeliver_due(session, queue, now) {
+            return;
+        }
+
+        let share = self.sessions[session].share();
+        // Messages from this sequence number on must wait for older ones in other queues.
+        let held_from = if self.sessions[session].has_older_first(&self.queues) {
+            0
+        } else {
+            share.map_or(Seq::MAX, |share| share.memory_held_from)
+        };
+        while let Some(front) = self.queues[queue].front() {
+            if self.has_expired(&self.queues[queue], &front.message, &front.options, now.wall) {
+                self.drop_expired(queue, front.seq, now);
+                continue;
+            }
+            let Some(front) = self.queues[queue].next_matched() else { break };
+            let takes = self.sessions[session].takes(front.message.size(), self.limits.inflight_bytes_max);
+            if front.seq >= held_from || !takes || !self.sessions[session].takes_copies(&front.options) {
+                break;
+            }
+            // Only the ACL is checked again. A queued message leaves from here, even if new ones on its topic
+            // now join another queue of the bridge.
+            if !self.sessions[session].may_receive(&front.message) {
+                self.stats.dropped_denied += 1;
+                self.queues[queue].discard(&mut self.budget, Discard::Denied, |_| true);
+                continue;
+            }
+            self.hand_out_in_memory(session, queue);
+        }
+        self.note_consumer_progress(queue, now);
+    }
+
+    /// Delivers the first message of a queue for `memory` topics. The session keeps a copy until the message
+    /// is acknowledged or returns to the queue.
+    fn hand_out_in_memory(&mut self, session: SessionKey, key: QueueKey) {
+        let queue = self.queues.reference(key);
+        let handed_to = self.queues[key].handed_to();
+        let Some(Entry { seq, message, options }) = self.queues[key].hand_out_matched(&mut self.budget)
+        else {
+            return;
+        };
+        let redeliveries = if seq < handed_to { 1 } else { 0 };
+        let held = Held {
+            message: message.clone(),
+            options: options.clone(),
+            consumer: None,
+            redeliveries,
+            number: 0,
+        };
+        self.budget.add_unsettled(held.memory());
+        let held = Some(Box::new(held));
+        let after = self.queues[key].joined(seq);
+        self.send(session, Outgoing { queue, seq, message: &message, options, held, after });
+    }
+
+    /// Frees memory by dropping the oldest quarter of the largest unstored queue, but only if that queue is
+    /// for topics with the durability `memory`. Returns `false` otherwise.
+    pub(crate) fn reclaim_in_memory(&mut self) -> bool {
+        let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
+        let largest = volatile.map(|(key, queue)| (queue.window_memory(), key)).max();
+        let Some((memory, key)) = largest else { return false };
+        if memory == 0 || !self.owners().is_in_memory(&self.queues[key]) {
+            return false;
+        }
+        while self.queues[key].window_memory() > memory / 4 * 3 {
+            if !self.drop_oldest(key, DropCause::MemoryFull) {
+                break;
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,385 @@
+//! Delivery: from a queue to a client's window.
+
+pub(crate) mod acks;
+
+use tidegate_model::link::ledger::Inflow;
+use tidegate_model::status::UndeliveredCause;
+use tidegate_model::{
+    ClientEvent, ConnId, Delivery, DeliveryOptions, DropCause, Message, Now, Overflow, Qos, QueueKey, Seq,
+    SessionKey,
+};
+
+use super::Dispatcher;
+use super::effects::Effect;
+use super::named::dead_letters::{DeadLetter, Reason};
+use super::queues::owners::Owners;
+use super::queues::paging::reclaim::drop_from_largest;
+use crate::journal::Moment;
+use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
+use crate::queue::window::{Entry, added_memory, entry_memory};
+use crate::queue::{Discard, QueueRef};
+use crate::session::Outgoing;
+use crate::session::inflight::Held;
+
+/// A queue that is only in memory moves to disk when it exceeds the memory for all queues divided by this
+/// number.
+const VOLATILE_SHARE: usize = 8;
+
+/// Builds a QoS 0 delivery, which the client does not acknowledge.
+#[inline(always)]
+pub(super) fn qos0_delivery(message: &Message, options: DeliveryOptions) -> Delivery {
+    let DeliveryOptions { retain, subscription_ids, .. } = options;
+    let message = message.clone();
+    let qos = Qos::AtMostOnce;
+    Delivery {
+        id: None,
+        message,
+        qos,
+        retain,
+        duplicate: false,
+        subscription_ids,
+        consumer: None,
+        redeliveries: 0,
+    }
+}
+
+impl Dispatcher {
+    /// Delivers a message with QoS 0 at once, or drops it if the client is offline or congested.
+    #[inline]
+    pub(crate) fn deliver_unqueued(&mut self, key: SessionKey, message: &Message, options: DeliveryOptions) {
+        self.deliver_unqueued_as(key, Inflow::Matched, message, options);
+    }
+
+    /// Delivers a message with QoS 0, or drops it if the client is offline, or congested beyond its
+    /// reserve. If the client is a bridge, its ledger counts the message under `inflow`.
+    pub(super) fn deliver_unqueued_as(
+        &mut self,
+        key: SessionKey,
+        inflow: Inflow,
+        message: &Message,
+        options: DeliveryOptions,
+    ) {
+        if self.sessions[key].kind().is_bridge() && self.intercept_unqueued(key, inflow, message, &options) {
+            return;
+        }
+
+        let session = &mut self.sessions[key];
+        let Some(conn) = session.ready().or_else(|| session.take_qos0_reserve(message, &options)) else {
+            session.count_dropped_qos0();
+            if session.conn().is_some() {
+                self.stats.dropped_congested += 1;
+            } else {
+                self.stats.dropped_offline += 1;
+            }
+            return;
+        };
+
+        self.stats.delivered[0] += 1;
+        self.stats.delivered_bytes += u64::from(message.size());
+        if options.subscription_ids.is_some() && session.gets_copies() {
+            return self.send_unqueued_copies(key, conn, qos0_delivery(message, options));
+        }
+        self.send_unqueued(key, conn, qos0_delivery(message, options));
+    }
+
+    /// Sends a QoS 0 delivery: now, or after the disk write of the transaction that it belongs to or follows.
+    #[inline(always)]
+    fn send_unqueued(&mut self, key: SessionKey, conn: ConnId, delivery: Delivery) {
+        if let Some(after) = self.journal.atomic_step().or(self.qos0_order.leaves_at()) {
+            self.qos0_order.note_delivery();
+            return self.send_ordered(key, after, ClientEvent::Deliver(delivery));
+        }
+        self.effects.push(Effect::Client(conn, ClientEvent::Deliver(delivery)));
+    }
+
+    /// Sends a QoS 0 delivery to a client that gets one copy for each matching subscription.
+    #[inline(never)]
+    fn send_unqueued_copies(&mut self, key: SessionKey, conn: ConnId, mut last: Delivery) {
+        for copy in self.sessions[key].further_copies(&mut last) {
+            self.send_unqueued(key, conn, copy);
+        }
+        self.send_unqueued(key, conn, last);
+    }
+
+    /// Delivers the newest message of a session's queue at once, if no other is ahead of it and the client
+    /// has room. Otherwise the message waits in the queue.
+    pub(super) fn offer(&mut self, key: SessionKey, seq: Seq, message: &Message, options: DeliveryOptions) {
+        let session = &self.sessions[key];
+        let queue = &mut self.queues[session.queue()];
+        if let Some(step) = self.journal.atomic_step() {
+            queue.joins(seq, step);
+        }
+
+        let is_next = queue.window_len() == 0 && queue.spilled_below(seq) == 0 && seq < session.held_from();
+        if is_next
+            && session.takes(message.size(), self.limits.inflight_bytes_max)
+            && session.takes_copies(&options)
+            && !self.delays.holds_back(session.queue())
+        {
+            queue.pass(seq);
+            let queue = QueueRef { key: session.queue(), serial: queue.serial() };
+            self.send(key, Outgoing { queue, seq, message, options, held: None, after: Moment::PAST });
+            return;
+        }
+
+        let queue = session.queue();
+        let online = session.conn().is_some();
+        self.keep_or_spill(queue, seq, message, options, online);
+    }
+
+    /// Keeps the newest message of a queue in memory if there is room. If not, a stored queue reads it from
+    /// disk later, and a memory-only queue moves to disk or drops messages. `online`: a consumer is
+    /// connected.
+    pub(super) fn keep_or_spill(
+        &mut self,
+        key: QueueKey,
+        seq: Seq,
+        message: &Message,
+        options: DeliveryOptions,
+        online: bool,
+    ) {
+        let queue = &mut self.queues[key];
+        if queue.is_volatile() {
+            if self.owners().is_in_memory(&self.queues[key]) {
+                self.make_room_in_memory(key, message);
+            } else if !self.disk.store_is_full() && self.is_short_of_memory(key, message) {
+                // The consumer of a clean session lags. While it is connected it must lose no message.
+                self.queues[key].keep(seq, message.clone(), options, &mut self.budget);
+                self.spill_queue(key, true);
+                return self.flow.give_up(&mut self.queues[key]);
+            }
+
+            if !self.make_volatile_room(key, added_memory(message)) {
+                self.queues[key].drop_appended(seq, message, &mut self.budget);
+                self.stats.dropped_new += 1;
+                self.stats.enqueued -= 1;
+                return;
+            }
+        } else {
+            // The store has the message. A copy in memory helps only if no older message must be read from
+            // disk first.
+            let is_next = online && queue.spilled_below(seq) == 0;
+            let window_memory = queue.window_memory() + entry_memory(message);
+            let stays_in_memory = is_next
+                && self.budget.has_room(added_memory(message))
+                && window_memory <= self.flow.window_max(&self.queues[key], self.owners());
+            if !stays_in_memory {
+                return;
+            }
+        }
+
+        self.queues[key].keep(seq, message.clone(), options, &mut self.budget);
+        if online {
+            let owners = Owners::new(&self.sessions, &self.groups);
+            self.flow.note_fill(key, &mut self.queues[key], &self.budget, owners);
+        }
+    }
+
+    /// Whether `message` would take a memory-only queue beyond its share of the memory, or no memory is left
+    /// for it.
+    pub(super) fn is_short_of_memory(&self, key: QueueKey, message: &Message) -> bool {
+        let share =
+            (self.budget.bytes_max() / VOLATILE_SHARE).max(self.limits.queue_window_bytes_max as usize);
+        let queue = &self.queues[key];
+        // A single message may be larger than the share.
+        let has_outgrown = queue.window_len() > 0 && queue.window_memory() + entry_memory(message) > share;
+        has_outgrown || !self.budget.has_volatile_room(added_memory(message))
+    }
+
+    /// Frees `memory` bytes for one more message of a memory-only queue, and returns whether that has worked.
+    /// Cached messages of stored queues are evicted first. Then the queue drops its oldest messages if its
+    /// policy is `drop-head`, and last the largest memory-only queue drops some.
+    fn make_volatile_room(&mut self, key: QueueKey, memory: usize) -> bool {
+        let queue = &self.queues[key];
+        let drops_oldest = queue.overflow() == Overflow::DropHead;
+        let is_within_own_limit = queue.bytes() <= VOLATILE_QUEUE_BYTES_MAX;
+        if is_within_own_limit && self.budget.has_volatile_room(memory) {
+            return true;
+        }
+
+        self.reclaim(memory);
+        if is_within_own_limit && self.budget.has_volatile_room(memory) {
+            return true;
+        }
+
+        while drops_oldest && self.drop_oldest(key, DropCause::MemoryFull) {
+            let queue = &self.queues[key];
+            if queue.bytes() <= VOLATILE_QUEUE_BYTES_MAX && self.budget.has_volatile_room(memory) {
+                return true;
+            }
+        }
+
+        if !is_within_own_limit {
+            return false;
+        }
+        let has_dropped = self.reclaim_in_memory()
+            || drop_from_largest(&mut self.queues, key, &mut self.budget, &mut self.stats);
+        has_dropped && self.budget.has_volatile_room(memory)
+    }
+
+    /// Drops the queue's oldest message that is delayed, or was never sent. Returns `false` if no such message
+    /// is in memory.
+    pub(super) fn drop_oldest(&mut self, key: QueueKey, cause: DropCause) -> bool {
+        self.drop_waiting(key, None, cause)
+    }
+
+    /// Drops a waiting message that was never sent: the one numbered `only`, or without `only` the oldest,
+    /// which may be a delayed one. If none is in memory, requests more from the store and returns `false`.
+    pub(super) fn drop_waiting(&mut self, key: QueueKey, only: Option<Seq>, cause: DropCause) -> bool {
+        // A delayed message is not in the window, so its loss would make no room there.
+        if only.is_none()
+            && cause != DropCause::MemoryFull
+            && let Some((seq, _)) = self.delayed_in_turn(key, 0)
+        {
+            self.stats.dropped_oldest += 1;
+            return self.discard_delayed(key, seq, Discard::Full(cause));
+        }
+
+        let queue = &mut self.queues[key];
+        let owner = queue.owner();
+        let may_go = |seq| only.is_none_or(|only| only == seq) && self.sessions.may_drop(owner, seq);
+        let Some(entry) = queue.discard(&mut self.budget, Discard::Full(cause), may_go) else {
+            self.request_load(key);
+            return false;
+        };
+        self.stats.dropped_oldest += 1;
+        queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
+        self.groups.forget_message(queue, entry.seq);
+        true
+    }
+
+    /// Removes the waiting message `seq`, which the caller has found expired. It becomes a dead letter if the
+    /// queue is defined so.
+    pub(super) fn drop_expired(&mut self, key: QueueKey, seq: Seq, now: Now) {
+        let queue = self.queues.reference(key);
+        let owner = self.queues[key].owner();
+        let expired = self.queues[key].discard(&mut self.budget, Discard::Expired, |other| other == seq);
+        let Some(Entry { message, options, .. }) = expired else { return };
+        self.stats.dropped_expired += 1;
+        let redeliveries = owner.group().map_or(0, |group| self.groups[group].returns(seq));
+        let size = message.size();
+        let held = Held { message, options, consumer: None, redeliveries, number: 0 };
+        if self.enqueue_dead(queue, &held, Reason::Expired, now) == DeadLetter::Enqueued {
+            self.queues[key].settle_stored_in(&mut self.journal, seq, size);
+        } else {
+            self.queues[key].settle_in(&mut self.journal, seq, size);
+            self.note_undelivered(key, UndeliveredCause::Expired, 1);
+        }
+        self.groups.forget_message(&mut self.queues[key], seq);
+    }
+
+    /// Delivers waiting messages while the session's client has room for more in flight.
+    pub(crate) fn pump_session(&mut self, key: SessionKey, now: Now) {
+        let has_older_first = self.sessions[key].has_older_first(&self.queues);
+        if self.sessions[key].groups().is_empty() {
+            self.pump_own(key, now);
+        } else {
+            self.pump_in_turn(key, has_older_first, now);
+        }
+        self.wake_retained(key);
+    }
+
+    /// Delivers messages from the session's own queue, in order, until none is left in memory or the next one
+    /// has to wait. Then requests more from the store.
+    pub(super) fn pump_own(&mut self, key: SessionKey, now: Now) {
+        let bytes_max = self.limits.inflight_bytes_max;
+        let own_queue = self.sessions[key].queue();
+        if self.delays.holds_back(own_queue) && !self.redeliver_due(key, own_queue, now) {
+            return;
+        }
+
+        loop {
+            let session = &self.sessions[key];
+            let queue = &self.queues[own_queue];
+            let Some(front) = queue.front() else { break };
+
+            // From `held_from` on, a bridge's messages wait for older ones that are queued for its other
+            // central brokers. The client also needs room in flight for the message and all its copies.
+            let may_leave = front.seq < session.held_from()
+                && session.takes(front.message.size(), bytes_max)
+                && session.takes_copies(&front.options);
+            if !may_leave {
+                break;
+            }
+
+            // A delivery that began on an earlier connection is completed even if it has expired.
+            let has_expired = self.has_expired(queue, &front.message, &front.options, now.wall);
+            if has_expired && !session.must_resend(front.seq) {
+                self.drop_expired(own_queue, front.seq, now);
+                continue;
+            }
+
+            // No `out` rule of the bridge matches the message any more. It stays queued, unsent.
+            if queue.is_unmatched(front) {
+                self.skip_unmatched(own_queue);
+                continue;
+            }
+
+            // The ACL may have changed since the message was queued.
+            if !session.may_receive(&front.message) {
+                self.drop_denied_front(key);
+                continue;
+            }
+
+            let queue = &mut self.queues[own_queue];
+            let Some(entry) = queue.hand_out(&mut self.budget) else { break };
+            // A transaction's message is sent only after the transaction is on disk.
+            let after = queue.joined(entry.seq);
+            let queue = QueueRef { key: own_queue, serial: queue.serial() };
+            let seq = entry.seq;
+            let message = &entry.message;
+            let options = entry.options;
+
+            // A bridge tracks which retained values its central broker has, and a restart may have lost the
+            // record of the first sending.
+            if options.retain && self.sessions[key].was_sent(seq) {
+                self.with_retained(now, |retained, cx| retained.note_repeat(key, message.topic(), cx));
+            }
+            self.send(key, Outgoing { queue, seq, message, options, held: None, after });
+        }
+
+        self.refill(own_queue);
+        self.note_consumer_progress(own_queue, now);
+    }
+
+    /// Puts a message in flight to a session that has room for it.
+    pub(super) fn send(&mut self, key: SessionKey, out: Outgoing<'_>) {
+        let message = out.message;
+        let (mut delivery, mut after) = out.put_in_flight(&mut self.sessions[key], &mut self.journal);
+
+        self.stats.delivered[delivery.qos as usize] += 1;
+        self.stats.delivered_bytes += u64::from(message.size());
+        if delivery.duplicate {
+            self.stats.redelivered += 1;
+        }
+
+        if self.sessions[key].is_durable_subscription() {
+            self.keep_for_nack(key, &delivery);
+        }
+
+        // For a bridge, the tracking of retained values may clear RETAIN, or delay the delivery until a disk
+        // write ends.
+        if delivery.retain {
+            match self.retained.before_send(&self.sessions[key], message, &self.limits) {
+                Some(written) => after = after.and(written),
+                None => delivery.retain = false,
+            }
+        }
+
+        let after = after.and(self.journal.atomic_step().unwrap_or(Moment::PAST));
+        if delivery.subscription_ids.is_some() && self.sessions[key].gets_copies() {
+            return self.send_copies(key, after, delivery);
+        }
+        self.send_ordered(key, after, ClientEvent::Deliver(delivery));
+    }
+
+    /// Sends a delivery to a client that gets one copy for each matching subscription, once the writes up to
+    /// `after` are on disk.
+    #[inline(never)]
+    fn send_copies(&mut self, key: SessionKey, after: Moment, mut last: Delivery) {
+        for copy in self.sessions[key].further_copies(&mut last) {
+            self.send_ordered(key, after, ClientEvent::Deliver(copy));
+        }
+        self.send_ordered(key, after, ClientEvent::Deliver(last));
+    }
+}

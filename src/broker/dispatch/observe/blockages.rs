@@ -1,0 +1,139 @@
+//! Finds the queues that keep rejecting messages while nobody takes one from them.
+//!
+//! A *blockage* is a run of rejections by one queue, between which no consumer or operator has taken a
+//! message. A publisher that waits for room counts as rejected for as long as it may wait. A queue is
+//! *blocked* if its blockage has lasted, and it still has no room. So neither one burst is reported, nor a
+//! full queue whose consumer works: that is back pressure.
+//!
+//! Nothing here runs for an accepted message. Bound: one entry for each queue, which is removed with it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tidegate_model::{Mono, QueueKey};
+
+use crate::dispatch::Dispatcher;
+use crate::dispatch::publish::plan::verdict_on_full_disk;
+use crate::dispatch::publish::rejection::{FullQueue, Obstacle, Rejection};
+use crate::dispatch::queues::owners::Owners;
+use crate::dispatch::space::{Claim, Displacing, NoSpace};
+use crate::queue::Queue;
+use crate::queue::overflow::OverflowOutcome;
+use crate::queue::table::Queues;
+
+/// How long a blockage may last if the queue's subscriber is offline: enough for a restart.
+const OFFLINE_GRACE: Duration = Duration::from_secs(10);
+/// The same for any other queue, whose consumer may be at a long job, or start only now and then.
+const BUSY_GRACE: Duration = Duration::from_secs(600);
+
+/// The latest blockage of each queue that has had one.
+#[derive(Debug, Default)]
+pub(crate) struct Blockages {
+    by_queue: BTreeMap<QueueKey, Blockage>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Blockage {
+    /// What the last rejected message has asked for.
+    claim: Claim,
+    /// The queue's [`taken`] messages. Another count ends the blockage.
+    taken: u64,
+    since: Mono,
+    /// The last rejection, or the end of a publisher's wait, which may lie ahead.
+    until: Mono,
+}
+
+impl Blockages {
+    /// Records that the queue has rejected a message, whose publisher now waits for up to `wait`.
+    fn note(&mut self, key: QueueKey, queue: &Queue, claim: Claim, wait: Duration, now: Mono) {
+        let mut blockage = Blockage { claim, taken: taken(queue), since: now, until: now + wait };
+        if let Some(earlier) = self.by_queue.get(&key)
+            && earlier.taken == blockage.taken
+        {
+            blockage.since = earlier.since;
+            blockage.until = blockage.until.max(earlier.until);
+        }
+        self.by_queue.insert(key, blockage);
+    }
+
+    /// Forgets a queue that is removed, since the next one may get its key.
+    pub(crate) fn forget(&mut self, key: QueueKey) {
+        self.by_queue.remove(&key);
+    }
+
+    /// The queues whose blockage has outlasted its grace, each with the claim that it has rejected last.
+    fn lasting(
+        &self,
+        queues: &Queues,
+        owners: Owners<'_>,
+        now: Mono,
+    ) -> impl Iterator<Item = (QueueKey, Claim)> {
+        self.by_queue.iter().filter_map(move |(key, blockage)| {
+            let queue = &queues[*key];
+            let is_offline = owners.is_subscriber(queue) && !owners.is_connected(queue);
+            let grace = if is_offline { OFFLINE_GRACE } else { BUSY_GRACE };
+            let has_lasted = blockage.until.min(now).since(blockage.since) >= grace;
+            (has_lasted && blockage.taken == taken(queue)).then_some((*key, blockage.claim))
+        })
+    }
+
+    #[cfg(any(test, feature = "simulation"))]
+    fn check(&self, queues: &Queues) {
+        for (key, blockage) in &self.by_queue {
+            let queue = queues.get(*key).expect("a blockage is removed with its queue");
+            assert!(blockage.taken <= taken(queue), "a blockage is not that of an earlier queue");
+            assert!(blockage.since <= blockage.until, "a blockage begins before it ends");
+        }
+    }
+}
+
+/// The messages that consumers and operators have taken from the queue. Expired ones do not count, because
+/// they also leave a queue that everybody has forgotten.
+fn taken(queue: &Queue) -> u64 {
+    let counters = queue.counters();
+    counters.delivered + counters.refused + counters.moved + counters.purged
+}
+
+impl Dispatcher {
+    /// Records the rejection for each queue that has caused it. A publisher that `waits` is not heard again until
+    /// there is room, or its time is up.
+    #[cold]
+    pub(crate) fn note_no_room(&mut self, rejection: &Rejection, waits: bool, now: Mono) {
+        let Rejection::Queues(full) = rejection else { return };
+        let wait_max = Duration::from_millis(self.limits.publisher_wait_millis_max.into());
+        let wait = if waits { wait_max } else { Duration::ZERO };
+
+        for &FullQueue { key, claim, obstacle } in full {
+            // No consumer could make room for a message that exceeds the limit by itself.
+            if obstacle != Obstacle::Oversize {
+                self.blockages.note(key, &self.queues[key], claim, wait, now);
+            }
+        }
+    }
+
+    /// The queues that have rejected messages for a while, and would reject the last one again.
+    pub(crate) fn blocked_queues(&self, now: Mono) -> impl Iterator<Item = &Queue> {
+        let lasting = self.blockages.lasting(&self.queues, self.owners(), now);
+        lasting.filter(|(key, claim)| self.has_no_room(*key, *claim)).map(|(key, _)| &self.queues[key])
+    }
+
+    /// Compares the blockages with the table of queues.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn check_blockages(&self) {
+        self.blockages.check(&self.queues);
+    }
+
+    fn has_no_room(&self, key: QueueKey, claim: Claim) -> bool {
+        let queue = &self.queues[key];
+        if queue.verdict(claim.size) == OverflowOutcome::Refuse {
+            return true;
+        }
+        match self.disk_shortage(key, claim) {
+            None => false,
+            Some(shortage) if shortage.cause == NoSpace::Stalled => true,
+            // `drop-head` frees room with the next checkpoint.
+            Some(shortage) if shortage.displacing == Displacing::Soon => false,
+            Some(shortage) => verdict_on_full_disk(queue, shortage) == OverflowOutcome::Refuse,
+        }
+    }
+}

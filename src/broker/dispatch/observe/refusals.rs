@@ -1,0 +1,125 @@
+//! Tells the [observer](super) that a client's request was rejected, with its [`Reasons`]. Nothing here
+//! runs for what is accepted.
+
+use tidegate_access::Identity;
+use tidegate_model::api::{Refusal, SubscribeOutcome, TransactOutcome};
+use tidegate_model::refusals::Cause;
+use tidegate_model::status::QueueKind;
+use tidegate_model::{ConnId, ConnectRequest, GroupKey, Message, QueueKey, SessionKey};
+
+use super::notices::Why;
+use super::reasons::{OWNER_BYTES_MAX, Reasons, shortened};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::publish::rejection::Rejection;
+use crate::origin::MessageOrigin;
+
+impl Dispatcher {
+    /// Records for operators that the session's client was refused a request about `about`. `why` is not
+    /// called for a repetition.
+    #[cold]
+    pub(crate) fn notice<W: Into<Why>>(
+        &mut self,
+        key: SessionKey,
+        about: &str,
+        why: impl FnOnce(Reasons<'_>) -> W,
+    ) {
+        if self.sessions[key].kind().is_client() {
+            self.notice_any(key, about, why);
+        }
+    }
+
+    /// Records for operators that a client or a bridge was refused a request concerning `about`, such as a
+    /// topic. For a bridge, use it only for refusals that the bridge cannot resolve by itself.
+    pub(crate) fn notice_any<W: Into<Why>>(
+        &mut self,
+        key: SessionKey,
+        about: &str,
+        why: impl FnOnce(Reasons<'_>) -> W,
+    ) {
+        let session = &self.sessions[key];
+        if let Some(conn) = session.conn()
+            && self.observer.is_new_refusal(conn, about)
+        {
+            let client = session.client_id().clone();
+            let user = session.user().cloned();
+            let why = why(self.reasons()).into();
+            self.observer.refused(conn, client, user, about, why);
+        }
+    }
+
+    /// Records for operators why a client's message was refused.
+    #[cold]
+    pub(crate) fn notice_publish(&mut self, key: SessionKey, message: &Message, rejection: &Rejection) {
+        let topic = message.topic();
+        let (_, rule_index) = self.router.route_and_rule(topic);
+        self.notice(key, topic, |reasons| reasons.why_not_published(key, message, rejection, rule_index));
+    }
+
+    /// Records for operators that the queue has dropped a bridge's message, if that message exceeds the queue's
+    /// `bytes_max` by itself.
+    #[cold]
+    pub(crate) fn notice_if_oversize(&mut self, key: QueueKey, message: &Message, origin: MessageOrigin<'_>) {
+        if let MessageOrigin::Bridge(bridge) = origin
+            && self.queues[key].is_too_small_for(message.size())
+        {
+            self.notice_any(bridge, message.topic(), |reasons| {
+                let why = reasons.why_oversize(key, message);
+                (Cause::QueueFull, format!("{why}, so only other recipients get it"))
+            });
+        }
+    }
+
+    /// Explains to operators which full queue, disk or limit has caused a message to be refused.
+    #[cold]
+    pub(crate) fn explain_no_room(&mut self, message: &Message, rejection: &Rejection) -> Why {
+        let (_, rule_index) = self.router.route_and_rule(message.topic());
+        self.reasons().why_no_room(message, rejection, rule_index)
+    }
+
+    /// Records that a transaction of the session exceeds the configuration key `limit`, and returns the
+    /// outcome for its client.
+    #[cold]
+    pub(crate) fn refuse_transaction(&mut self, key: SessionKey, limit: &str) -> TransactOutcome {
+        self.notice(key, limit, |_| (Cause::TooLarge, format!("more in transactions than {limit} allows")));
+        TransactOutcome::LimitExceeded
+    }
+
+    /// Records for operators why a client's subscription to `filter` was refused.
+    #[cold]
+    pub(crate) fn notice_subscribe(&mut self, key: SessionKey, filter: &str, refused: SubscribeOutcome) {
+        self.notice(key, filter, |reasons| reasons.why_not_subscribed(key, filter, refused));
+    }
+
+    /// Records for operators that a named queue has stopped, if none of its consumers may read its first message.
+    #[cold]
+    pub(crate) fn notice_denied_front(&mut self, key: GroupKey) {
+        let group = &self.groups[key];
+        let Some(front) = self.queues[group.queue()].front() else { return };
+        let Some(session) = group.stopped_by_acl(front, &self.sessions) else { return };
+        let queue = QueueKind::Named.owner(group.name(), OWNER_BYTES_MAX);
+        let detail = format!("{}, which stops {queue}", shortened(front.message.topic()));
+        let topic = Some(front.message.topic().into());
+        self.notice(session, &detail, |_| Why {
+            cause: Cause::ReadDenied,
+            detail: detail.clone(),
+            lack: None,
+            topic,
+        });
+    }
+
+    /// Records for operators why a connection request was refused.
+    #[cold]
+    pub(crate) fn notice_connect(
+        &mut self,
+        conn: ConnId,
+        request: &ConnectRequest,
+        identity: &Identity,
+        refused: Refusal,
+    ) {
+        if !request.kind.is_client() {
+            return;
+        }
+        let why = self.reasons().why_not_connected(request, identity, refused);
+        self.observer.refused(conn, (*request.client_id).into(), identity.user.clone(), "", why);
+    }
+}

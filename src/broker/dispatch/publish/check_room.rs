@@ -1,0 +1,125 @@
+//! Plans a message without publishing it, for transactions and packs: they must know that all will fit.
+
+use tidegate_model::{Message, Now, topic};
+
+use super::Planned;
+use super::demand::Demand;
+use super::rejection::Rejection;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::space::Claim;
+use crate::origin::{MessageOrigin, NotRetained, PackSender};
+use crate::retained::RetainedDemand;
+use crate::router::Sink;
+use crate::topics::is_sys;
+
+/// The result of checking, without publishing a message, that its queues have room.
+struct Checked {
+    /// Whether a retained value on the topic would be stored, and the store is full.
+    finds_full: bool,
+    /// Whether the message is for a queue, or for a client or bridge that is connected.
+    has_receiver: bool,
+}
+
+/// Who would get a message that came in a pack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Receiver {
+    /// A subscriber, a queue or a bridge.
+    Consumer,
+    /// Only the retained values of this broker.
+    RetainedValues,
+    Nobody,
+}
+
+impl Dispatcher {
+    /// Checks that the queues and the disk have room for the message. Changes
+    /// nothing, except that missing queues are created, and that the message's copies are added to `demand`.
+    pub(crate) fn check_room(
+        &mut self,
+        message: &Message,
+        origin: MessageOrigin<'_>,
+        demand: &mut Demand,
+    ) -> Result<(), Rejection> {
+        if topic::is_queue(message.topic()) {
+            self.create_destination(message.topic())?;
+        }
+        self.check_queues(message, origin, Some(demand)).map(drop)
+    }
+
+    /// Checks that the message can be retained behind those in `demand`, if it must be, and adds it there.
+    pub(crate) fn check_retained(
+        &mut self,
+        message: &Message,
+        origin: MessageOrigin<'_>,
+        demand: &mut RetainedDemand,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        if !message.retain() {
+            return Ok(());
+        }
+        let (_, rule_index) = self.router.route_and_rule(message.topic());
+        let policy = self.retained_policy(message, rule_index, now);
+        self.retained.add_to_demand(demand, message, origin, policy).map_err(Rejection::Retained)
+    }
+
+    /// Checks, without publishing, that the queues and the disk have room for a message that came in a pack.
+    /// Exceeding the limits of retained values is no error.
+    pub(crate) fn check_room_for_unpacked(
+        &mut self,
+        message: &Message,
+        sender: PackSender,
+    ) -> Result<Receiver, Rejection> {
+        let Checked { finds_full, has_receiver } =
+            self.check_queues(message, MessageOrigin::PackCheck(sender), None)?;
+        let is_value = message.retain() && !message.payload().is_empty();
+        if finds_full && is_value {
+            return Err(Rejection::Retained(NotRetained::StoreFull));
+        }
+        if has_receiver {
+            return Ok(Receiver::Consumer);
+        }
+        let is_retained = message.retain() && self.fits_retained_limits(message);
+        Ok(if is_retained { Receiver::RetainedValues } else { Receiver::Nobody })
+    }
+
+    /// Checks, without publishing, that each queue of the message has room.
+    fn check_queues(
+        &mut self,
+        message: &Message,
+        origin: MessageOrigin<'_>,
+        demand: Option<&mut Demand>,
+    ) -> Result<Checked, Rejection> {
+        let (routes, rule_index) = self.router.route_and_rule(message.topic());
+        let treatment = self.classes.treatment(rule_index);
+        if treatment.in_memory {
+            self.make_memory_queues(&routes);
+        }
+        let mut plan = std::mem::take(&mut self.plan);
+        let result = self.plan_routes(&routes, treatment, message, origin, &mut plan);
+        let has_receiver = plan.iter().any(|planned| self.has_receiver(planned));
+        if let Some(demand) = demand {
+            self.add_copies(demand, self.claim_of(message, treatment, origin, &plan), &plan);
+        }
+        plan.clear();
+        self.plan = plan;
+        let finds_full = self.disk.store_is_full() && !treatment.in_memory && !is_sys(message.topic());
+        result.map(|()| Checked { finds_full, has_receiver })
+    }
+
+    fn add_copies(&self, demand: &mut Demand, claim: Claim, plan: &[Planned]) {
+        for planned in plan {
+            if planned.queued && self.queues[planned.queue].limits_transactions() {
+                demand.add(self.queues.reference(planned.queue), Claim { is_kept: planned.is_kept, ..claim });
+            }
+        }
+    }
+
+    /// Whether the copy is for a queue or a connected client. A queue counts even if its overflow policy
+    /// drops the copy: the operator has chosen that policy.
+    fn has_receiver(&self, planned: &Planned) -> bool {
+        match planned.sink {
+            _ if planned.queued => true,
+            Sink::Session(session) => self.sessions[session].conn().is_some(),
+            Sink::Group(group) => self.groups[group].is_connected(&self.sessions),
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! The plan for a message: who gets a copy, and whether each queue and its disk have room for it.
+//!
+//! Planning changes nothing, so a refused message leaves no copy anywhere. [`publish`](super)
+//! carries the plan out.
+
+use tidegate_model::message::fields::Dated;
+use tidegate_model::{DeliveryOptions, GroupKey, Message, Overflow, Qos, QueueKey, SessionKey};
+
+use super::Planned;
+use super::rejection::{FullQueue, Obstacle, Rejection};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::classes::Treatment;
+use crate::dispatch::space::{Claim, Displacing, NoSpace, Shortage};
+use crate::origin::{Commit, Excess, MessageOrigin, Oversize, Skipping};
+use crate::queue::Queue;
+use crate::queue::overflow::{Amount, DROP_OVERSHOOT_BYTES_MAX, OverflowOutcome};
+use crate::router::{Grant, Route, Sink};
+use crate::topics::{SYS_PREFIX, is_sys};
+
+impl Dispatcher {
+    /// Fills `plan` with one copy of the message for each receiver, and changes nothing else. An error names
+    /// each queue that rejects the message.
+    pub(super) fn plan_routes(
+        &self,
+        routes: &[Route],
+        treatment: Treatment,
+        message: &Message,
+        origin: MessageOrigin<'_>,
+        plan: &mut Vec<Planned>,
+    ) -> Result<(), Rejection> {
+        let publisher = origin.publisher();
+        let is_sys = message.topic_bytes().starts_with(SYS_PREFIX.as_bytes());
+        let qos_max = if is_sys { Qos::AtMostOnce } else { message.qos() };
+
+        let mut full = Vec::new();
+        for route in routes {
+            let mut planned = match route.sink {
+                Sink::Session(key) => {
+                    let Some(grant) = self.grant_for(key, route, message, publisher) else { continue };
+                    let (sink, queue) = self.owners().queue_of(Sink::Session(key), treatment);
+
+                    // An exactly-once handshake would have to be written.
+                    let durability_qos_max = if treatment.in_memory { Qos::AtLeastOnce } else { qos_max };
+                    let is_kept =
+                        qos_max == Qos::AtMostOnce && self.sessions[key].keeps_qos0(message.topic());
+                    let options = DeliveryOptions {
+                        qos: if is_kept {
+                            Qos::AtLeastOnce
+                        } else {
+                            grant.qos.min(qos_max).min(durability_qos_max)
+                        },
+                        retain: grant.retain_as_published && message.retain(),
+                        subscription_ids: grant.subscription_ids.clone(),
+                    };
+
+                    let queued = options.qos != Qos::AtMostOnce;
+                    let sink = if queued { sink } else { route.sink };
+                    Planned {
+                        sink,
+                        queue,
+                        queued,
+                        is_kept,
+                        seq: 0,
+                        options,
+                        verdict: OverflowOutcome::Accept,
+                        skipped_for: None,
+                    }
+                }
+                Sink::Group(key) => self.plan_group(key, message, qos_max),
+            };
+
+            if planned.queued && self.queues[planned.queue].verdict(message.size()) != OverflowOutcome::Accept
+            {
+                let claim =
+                    Claim { is_kept: planned.is_kept, ..Claim::new(message.size(), treatment.disk_part) };
+                planned.verdict = self.verdict_at_limit(planned.queue, claim, origin, &mut full);
+            }
+            plan.push(planned);
+        }
+
+        if let MessageOrigin::Committed { commit: Commit::Transaction { skipping, .. }, .. } = origin {
+            self.skip(plan, skipping);
+        }
+        if self.disk.is_tight() {
+            self.fit_plan_to_disk(plan, message, treatment, origin, &mut full);
+        }
+        Rejection::unless_empty(full)
+    }
+
+    /// The subscription options, such as the QoS, with which the session gets the message. `None`: the
+    /// session does not want the message, or may not read it.
+    #[inline(always)]
+    pub(crate) fn grant_for<'a>(
+        &self,
+        key: SessionKey,
+        route: &'a Route,
+        message: &Message,
+        publisher: Option<SessionKey>,
+    ) -> Option<&'a Grant> {
+        let grant =
+            if self.sessions.is_same_client(publisher, key) { route.own.as_ref()? } else { &route.grant };
+        (self.may_deliver(key, message) && self.selects(key, message)).then_some(grant)
+    }
+
+    /// Whether the session's selector, if it has one, selects the message.
+    #[inline(always)]
+    fn selects(&self, key: SessionKey, message: &Message) -> bool {
+        let selector = self.sessions[key].selector();
+        selector.is_none_or(|selector| selector.selects(&Dated(message, &self.calendar)))
+    }
+
+    /// Plans the copy for a shared subscription or a named queue. A named queue stores QoS 0 messages too,
+    /// except those below `$SYS/`.
+    fn plan_group(&self, key: GroupKey, message: &Message, qos_max: Qos) -> Planned {
+        let group = &self.groups[key];
+        let is_named = group.is_named();
+        let qos = if is_named { qos_max } else { group.qos_max().min(qos_max) };
+        let queued = qos != Qos::AtMostOnce || (is_named && !is_sys(message.topic()));
+        let options = DeliveryOptions { qos, retain: message.retain(), subscription_ids: None };
+        let sink = Sink::Group(key);
+        let queue = group.queue();
+        Planned {
+            sink,
+            queue,
+            queued,
+            is_kept: false,
+            seq: 0,
+            options,
+            verdict: OverflowOutcome::Accept,
+            skipped_for: None,
+        }
+    }
+
+    /// Drops the copies for the queues that take nothing of a transaction.
+    #[inline(never)]
+    fn skip(&self, plan: &mut [Planned], skipping: &Skipping) {
+        for planned in plan.iter_mut().filter(|planned| planned.queued) {
+            planned.skipped_for = skipping.get(&self.queues.reference(planned.queue)).copied();
+            if planned.skipped_for.is_some() {
+                planned.verdict = OverflowOutcome::DropNew;
+            }
+        }
+    }
+
+    /// Decides on a copy by the limits of its queue. A queue that rejects it is added to `full`.
+    #[inline(never)]
+    pub(super) fn verdict_at_limit(
+        &self,
+        key: QueueKey,
+        claim: Claim,
+        origin: MessageOrigin<'_>,
+        full: &mut Vec<FullQueue>,
+    ) -> OverflowOutcome {
+        let queue = &self.queues[key];
+        let size = claim.size;
+        let oversize = queue.is_too_small_for(size).then(|| Oversize {
+            is_within_limits: queue.verdict(0) == OverflowOutcome::Accept,
+            displaces_in_vain: self.displaces_in_vain(key, size),
+        });
+
+        let by_policy = self.verdict_by_limits(key, size);
+        let verdict = origin.at_queue_limit(excess(queue, claim.is_kept, origin, by_policy), oversize);
+        if verdict == OverflowOutcome::Refuse {
+            let obstacle = if oversize.is_some() { Obstacle::Oversize } else { Obstacle::Limit };
+            full.push(FullQueue { key, claim, obstacle });
+        }
+        verdict
+    }
+
+    /// Whether a message of `size` bytes would make a queue with `drop-head` drop all that waits, and still exceed
+    /// its `bytes_max`. A consumer that can take such a message at once gets it, and nothing is dropped.
+    pub(crate) fn displaces_in_vain(&self, key: QueueKey, size: u32) -> bool {
+        let queue = &self.queues[key];
+        let is_taken_at_once =
+            || !queue.has_waiting() && self.owners().takes(queue, size, self.limits.inflight_bytes_max);
+        queue.overflow() == Overflow::DropHead && queue.is_too_small_for(size) && !is_taken_at_once()
+    }
+
+    /// Decides by the queue's own limits what becomes of a message of `size` bytes, whatever its origin.
+    pub(crate) fn verdict_by_limits(&self, key: QueueKey, size: u32) -> OverflowOutcome {
+        match self.queues[key].verdict(size) {
+            // The oldest messages must be loaded before they can be dropped. A publisher that is faster than
+            // the disk would make the queue grow without bound.
+            OverflowOutcome::DropOldest if self.drops_too_slowly(key, size) => OverflowOutcome::DropNew,
+            OverflowOutcome::DropNew if self.mosquitto_would_queue(key, self.queues[key].amount()) => {
+                OverflowOutcome::Accept
+            }
+            verdict => verdict,
+        }
+    }
+
+    /// Whether the queue's limit is the `max_queued_bytes` of a mosquitto.conf, and Mosquitto might queue one more
+    /// message behind `content`. It does not count what a connected client has in flight.
+    #[cold]
+    pub(super) fn mosquitto_would_queue(&self, key: QueueKey, content: Amount) -> bool {
+        let queue = &self.queues[key];
+        let limits = &self.limits;
+        let is_mosquitto_limit = limits.is_mosquitto_conf && queue.bytes_max() == limits.queue.bytes_max;
+        let is_connected = self.owners().has_client(queue);
+        let in_flight_bytes =
+            if is_connected { limits.inflight_bytes_max.max(limits.packet_bytes_max) } else { 0 };
+
+        is_mosquitto_limit
+            && queue.has_room_as_in_mosquitto(content, limits.mosquitto_queued_messages_max, in_flight_bytes)
+    }
+
+    /// Whether a queue with `drop-head` may grow no further until its oldest messages are read and dropped.
+    fn drops_too_slowly(&self, key: QueueKey, size: u32) -> bool {
+        let queue = &self.queues[key];
+        if !queue.is_spilled() || !queue.has_overshot(0) {
+            return false;
+        }
+
+        // On a small disk, the further allowance would take the room of other queues.
+        let claim = Claim::new(size, Treatment::default().disk_part);
+        let lacks_disk = self.disk_shortage(key, claim).is_some();
+        lacks_disk || queue.has_overshot(DROP_OVERSHOOT_BYTES_MAX + u64::from(self.limits.packet_bytes_max))
+    }
+
+    /// Corrects the outcome of each planned copy while disk space is short. Each queue that rejects the message
+    /// is added to `full`.
+    #[inline(never)]
+    fn fit_plan_to_disk(
+        &self,
+        plan: &mut [Planned],
+        message: &Message,
+        treatment: Treatment,
+        origin: MessageOrigin<'_>,
+        full: &mut Vec<FullQueue>,
+    ) {
+        let of_message = self.claim_of(message, treatment, origin, plan);
+        let mut stalled = Vec::new();
+        for planned in plan.iter_mut().filter(|planned| planned.queued) {
+            let key = planned.queue;
+            let claim = Claim { is_kept: planned.is_kept, ..of_message };
+            let Some((verdict, shortage)) = self.verdict_on_disk(key, claim, planned.verdict, origin) else {
+                continue;
+            };
+
+            planned.verdict = verdict;
+            let queue = FullQueue { key, claim, obstacle: Obstacle::Disk(shortage) };
+            if verdict == OverflowOutcome::Refuse {
+                full.push(queue);
+            } else if shortage.cause == NoSpace::Stalled {
+                stalled.push(queue);
+            }
+        }
+
+        let would_be_lost =
+            || !message.retain() && !plan.iter().any(|planned| self.reaches_somebody(planned));
+        if full.is_empty() && origin.is_rejected_if_only_for_stalled(message.qos()) && would_be_lost() {
+            *full = stalled;
+        }
+    }
+
+    /// What a message with this `plan` asks of the disk.
+    pub(super) fn claim_of(
+        &self,
+        message: &Message,
+        treatment: Treatment,
+        origin: MessageOrigin<'_>,
+        plan: &[Planned],
+    ) -> Claim {
+        let is_urgent = origin.may_use_reserve()
+            || plan.iter().any(|planned| self.owners().is_high_priority(&self.queues[planned.queue]));
+        Claim { is_urgent, ..Claim::new(message.size(), treatment.disk_part) }
+    }
+
+    /// Decides on a copy whose disk has no room. `None`: the queue's own verdict, `by_limits`, stands.
+    pub(super) fn verdict_on_disk(
+        &self,
+        key: QueueKey,
+        claim: Claim,
+        by_limits: OverflowOutcome,
+        origin: MessageOrigin<'_>,
+    ) -> Option<(OverflowOutcome, Shortage)> {
+        let shortage = self.disk_shortage(key, claim)?;
+
+        // At its own bound a queue does not grow.
+        let has_reserve = matches!(shortage.cause, NoSpace::Part | NoSpace::Unserved | NoSpace::Full);
+        let stays_out = matches!(by_limits, OverflowOutcome::DropNew | OverflowOutcome::Refuse);
+        if stays_out || (by_limits == OverflowOutcome::DropOldest && has_reserve) {
+            return None;
+        }
+
+        let queue = &self.queues[key];
+        let copy = excess(queue, claim.is_kept, origin, verdict_on_full_disk(queue, shortage));
+        Some((origin.on_full_disk(copy, shortage.cause), shortage))
+    }
+
+    /// Whether the copy joins a queue, or goes to a connected client.
+    fn reaches_somebody(&self, planned: &Planned) -> bool {
+        match planned.sink {
+            _ if planned.queued => planned.verdict != OverflowOutcome::DropNew,
+            Sink::Session(session) => self.sessions[session].conn().is_some(),
+            Sink::Group(group) => self.groups[group].is_connected(&self.sessions),
+        }
+    }
+}
+
+fn excess(queue: &Queue, is_kept: bool, origin: MessageOrigin<'_>, by_policy: OverflowOutcome) -> Excess {
+    let has_begun = matches!(origin, MessageOrigin::Committed { since, .. } if queue.has_joined_since(since));
+    Excess { overflow: queue.overflow(), by_policy, is_kept, has_begun }
+}
+
+/// Decides what a queue does with a message for which its disk has no room.
+pub(crate) fn verdict_on_full_disk(queue: &Queue, shortage: Shortage) -> OverflowOutcome {
+    match (shortage.cause, queue.overflow(), shortage.displacing) {
+        (NoSpace::Stalled | NoSpace::Qos0, ..) => OverflowOutcome::DropNew,
+        // A clean session is promised nothing beyond its connection, and must not stop the others.
+        (NoSpace::StoreFull, ..) if queue.is_scratch() => OverflowOutcome::DropNew,
+        (NoSpace::StoreFull, ..) => OverflowOutcome::Refuse,
+        (_, Overflow::DropTail, _) => OverflowOutcome::DropNew,
+        (NoSpace::Part, _, Displacing::Now) => OverflowOutcome::ReplaceCapped,
+        (_, _, Displacing::Now) => OverflowOutcome::Replace,
+        (NoSpace::Part, Overflow::DropHead, Displacing::Never) => OverflowOutcome::DropNew,
+        (_, _, Displacing::Soon | Displacing::Never) => OverflowOutcome::Refuse,
+    }
+}

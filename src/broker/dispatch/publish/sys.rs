@@ -1,0 +1,36 @@
+//! Messages on `$SYS/` topics: they reach those who are connected, and join no queue.
+
+use tidegate_model::{Message, Now, SessionKey};
+
+use crate::dispatch::Dispatcher;
+use crate::dispatch::classes::Treatment;
+use crate::origin::MessageOrigin;
+use crate::router::Sink;
+use crate::topics::is_sys;
+
+impl Dispatcher {
+    /// Takes the topic out of the limits on retained messages if a bridge of this gateway publishes its state
+    /// there. The state of a client stays within them, since any number of clients can have one.
+    #[inline]
+    pub(crate) fn exempt_own_state(&mut self, publisher: SessionKey, message: &Message) {
+        if message.retain() && is_sys(message.topic()) && self.sessions[publisher].kind().is_bridge() {
+            self.retained.exempt(message.topic());
+        }
+    }
+
+    /// Delivers one of the broker's own `$SYS/` messages to the connected subscribers, with QoS 0.
+    pub(crate) fn send_sys(&mut self, message: &Message, now: Now) {
+        let routes = self.router.route(message.topic());
+        let mut plan = std::mem::take(&mut self.plan);
+        // The message joins no queue, so none can refuse it.
+        if self.plan_routes(&routes, Treatment::default(), message, MessageOrigin::Will, &mut plan).is_ok() {
+            plan.retain(|planned| match planned.sink {
+                Sink::Session(key) => self.sessions[key].conn().is_some(),
+                Sink::Group(_) => true,
+            });
+            self.offer_planned(message, &mut plan, now);
+        }
+        plan.clear();
+        self.plan = plan;
+    }
+}

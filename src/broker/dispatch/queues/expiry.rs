@@ -1,0 +1,281 @@
+//! Expired messages of queues that nobody consumes.
+//!
+//! A consumer's messages are checked when their turn comes. Where nobody consumes, a *pass* reads a queue
+//! from its front, page by page, and settles what has expired, up to the first message that has not: so it
+//! reads what it settles and at most one page more, and settled messages stay one run. Expired messages
+//! behind one that is still good wait for that one or for their consumer. A delivery that was in flight when
+//! its consumer went is not touched: the consumer may have got it.
+//!
+//! A bridge is attached through an outage, so its queues have passes too, with the named ones that it
+//! forwards. So have the largest queues of a disk that fills, and a queue from half of its limit on, which
+//! expired messages would otherwise keep full. So has each queue with an [age limit](super::age_limit), whose
+//! consumer may be connected and take nothing.
+//!
+//! Bounds: one pass per queue in [`PASS_MILLIS_MIN`], or in half of a short age limit; pages as for deliveries,
+//! but only a part of those in flight, and only while memory is plentiful. A pass settles only what is in
+//! memory, and then leaves the event loop to others until its next page has come.
+
+use tidegate_model::limits::age::sweep_interval;
+use tidegate_model::{Message, Mono, Now, QueueKey, Wall};
+
+use super::paging::loads::PageSize;
+use crate::dispatch::Dispatcher;
+use crate::queue::Load;
+use crate::queue::expiry::Pass;
+
+/// The least time between two searches of one queue for expired messages. Each may cost a useless disk read.
+pub(crate) const PASS_MILLIS_MIN: u64 = 600_000;
+/// The least time between two searches of a queue for expired messages while it or the disk fills. It also
+/// applies to a bridge's queue, whose first messages are in memory anyway.
+const SHORT_PASS_MILLIS_MIN: u64 = 1_000;
+/// The longest delay before a search for expired messages is retried, if it could not read from the store.
+pub(crate) const RETRY_MILLIS: u64 = 10_000;
+/// The time between the retries of two queues that were created one after the other.
+const RETRY_SPACING_MILLIS: u64 = 37;
+/// A search for expired messages reads from the store only while fewer reads than this are pending.
+const PASS_LOADS_MAX: u32 = 4;
+/// The most bytes of a bridge's copies of retained messages that a pass steps over, since they stay in memory.
+/// It is several times the portion in which they are resent.
+const STEPPED_OVER_BYTES_MAX: u64 = 2 << 20;
+
+/// The facts that decide whether and when a queue is checked for expired messages.
+#[derive(Clone, Copy, Debug, Default)]
+struct Situation {
+    is_connected: bool,
+    is_of_bridge: bool,
+    /// Whether the queue is one of the largest on a disk that fills, and so is searched for expired messages
+    /// each second.
+    is_swept: bool,
+    is_short_of_disk: bool,
+    /// See [`Queue::is_filling`](crate::queue::Queue::is_filling).
+    is_filling: bool,
+    age_secs_max: Option<u32>,
+}
+
+impl Situation {
+    /// Whether deliveries to a consumer will find the expired messages soon enough, so that the queue needs
+    /// no separate search.
+    fn has_consumer(self) -> bool {
+        let needs_passes =
+            self.is_of_bridge || self.is_swept || self.is_filling || self.age_secs_max.is_some();
+        self.is_connected && !needs_passes
+    }
+
+    /// The least time between two searches of a queue that is in no hurry.
+    fn interval_millis(self) -> u64 {
+        self.age_secs_max.map_or(PASS_MILLIS_MIN, |secs| sweep_interval(secs).as_millis() as u64)
+    }
+
+    /// When to search the queue for expired messages: at `expires`, but no sooner than the least interval
+    /// between searches.
+    fn due(self, expires: Wall, now: Now) -> Mono {
+        let is_urgent = self.is_short_of_disk || self.is_of_bridge || self.is_filling;
+        let min = if is_urgent { SHORT_PASS_MILLIS_MIN } else { self.interval_millis() };
+        now.mono.plus_millis(expires.millis_since(now.wall).max(min))
+    }
+
+    /// As [`due`](Self::due), for the age limit. In a long outage some message reaches it all the time, so a
+    /// bridge's queue would be searched, and written to, each second.
+    fn due_by_age(self, too_old_at: Wall, now: Now) -> Mono {
+        Self { is_of_bridge: false, ..self }.due(too_old_at, now)
+    }
+
+    /// Whether a new message reschedules the queue's search for expired messages (`pass`) to the time `due`.
+    /// Normally only a message that enters an empty queue does. In a bridge's queue any message may, since
+    /// the first ones may be in flight throughout an outage.
+    fn replaces(self, pass: Pass, due: Mono, is_first: bool) -> bool {
+        pass.is_later_than(due) && ((is_first && !self.has_consumer()) || self.is_of_bridge)
+    }
+}
+
+impl Dispatcher {
+    fn situation(&self, key: QueueKey) -> Situation {
+        let queue = &self.queues[key];
+        Situation {
+            is_connected: self.owners().is_connected(queue),
+            is_of_bridge: self.owners().is_bridge(queue) || self.owners().is_forwarded(queue),
+            is_swept: self.disk.swept().contains(&key),
+            is_short_of_disk: self.disk.is_watching(),
+            is_filling: queue.is_filling(),
+            age_secs_max: queue.age_secs_max(),
+        }
+    }
+
+    /// Schedules the search for expired messages that the queue needs now that `message` has joined it.
+    #[inline(always)]
+    pub(crate) fn schedule_expiry_pass(&mut self, key: QueueKey, message: &Message, now: Now) {
+        if let Some(at) = message.expires() {
+            self.note_expiry(key, at, now);
+        }
+        let queue = &self.queues[key];
+        if !queue.may_hold_expiring() {
+            return;
+        }
+        if queue.age_secs_max().is_some() {
+            self.plan_pass_by_age(key, message, now);
+        }
+        if self.queues[key].has_unseen_front() {
+            self.hasten_pass_if_filling(key, now);
+        }
+    }
+
+    /// Schedules a search for when the new `message` reaches the queue's age limit, if it has one and no earlier
+    /// search is planned.
+    #[inline(never)]
+    pub(crate) fn plan_pass_by_age(&mut self, key: QueueKey, message: &Message, now: Now) {
+        let queue = &self.queues[key];
+        let Some(at) = queue.too_old_at(message.published(), &self.calendar) else { return };
+        // Nearly always a search is planned for an older message.
+        if !queue.pass.is_later_than(now.mono.plus_millis(at.millis_since(now.wall))) {
+            return;
+        }
+
+        let due = self.situation(key).due_by_age(at, now);
+        if queue.pass.is_later_than(due) {
+            self.timers.set_pass(key, &mut self.queues[key], Pass::Due(due));
+        }
+    }
+
+    /// Searches a filling queue within a second. That pass plans the next one for the expiry of the front, so a
+    /// front that does not expire is read only once.
+    #[inline(never)]
+    fn hasten_pass_if_filling(&mut self, key: QueueKey, now: Now) {
+        let queue = &mut self.queues[key];
+        let due = now.mono.plus_millis(SHORT_PASS_MILLIS_MIN);
+        if queue.pass.is_later_than(due) && queue.is_filling() {
+            self.timers.set_pass(key, queue, Pass::Due(due));
+        }
+    }
+
+    /// Schedules a search of the queue for expired messages, if a new message that expires at `at` needs one.
+    fn note_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
+        self.queues[key].note_expiring();
+        let situation = self.situation(key);
+        let queue = &mut self.queues[key];
+        let due = situation.due(at, now);
+        if situation.replaces(queue.pass, due, queue.messages() == 1) {
+            self.timers.set_pass(key, queue, Pass::Due(due));
+        }
+    }
+
+    /// Schedules a search for expired messages in a stored queue if it has no consumer any more, whose
+    /// deliveries would find them.
+    pub(crate) fn note_absence(&mut self, key: QueueKey, now: Now) {
+        let situation = self.situation(key);
+        let queue = &mut self.queues[key];
+        let has_stored_messages = queue.messages() > 0 && queue.is_lasting();
+        let due = situation.due(now.wall, now);
+        if has_stored_messages && queue.pass.is_later_than(due) && !situation.has_consumer() {
+            self.timers.set_pass(key, queue, Pass::Due(due));
+        }
+        self.hasten_pass_if_filling(key, now);
+    }
+
+    /// Begins to remove the expired messages at the front of the queue, unless such a pass is in progress.
+    pub(crate) fn begin_pass(&mut self, key: QueueKey, now: Now) {
+        if self.queues.get(key).is_some_and(|queue| queue.pass != Pass::Reading) {
+            self.timers.set_pass(key, &mut self.queues[key], Pass::Reading);
+            self.continue_pass(key, now);
+        }
+    }
+
+    /// Continues to drop expired messages from the front of the queue, and requests more from the store as
+    /// needed. Stops at the first unexpired message, and schedules the next search for its expiry. With an
+    /// [age limit](super::age_limit), it steps over a bridge's copies of retained messages.
+    pub(crate) fn continue_pass(&mut self, key: QueueKey, now: Now) {
+        if self.queues[key].pass != Pass::Reading {
+            return;
+        }
+        let situation = self.situation(key);
+        let page = PageSize::normal(&self.limits);
+
+        let mut from = 0;
+        let mut stepped_over_bytes = 0;
+        let mut copies_due = None;
+        let rest_due = loop {
+            let queue = &self.queues[key];
+            let has_room = self.loads.has_spare_room(page, PASS_LOADS_MAX, &self.budget);
+            match queue.next_waiting(from) {
+                _ if situation.has_consumer() => break None,
+                Some(entry) if !self.sessions.may_drop(queue.owner(), entry.seq) => from = entry.seq + 1,
+                Some(entry) => {
+                    let expires = entry.message.due(&self.calendar);
+                    let too_old_at = self.age_deadline(queue, entry, now.wall);
+                    if [expires, too_old_at].into_iter().flatten().any(|at| at <= now.wall) {
+                        self.drop_expired(key, entry.seq, now);
+                        continue;
+                    }
+
+                    let by_age = too_old_at.map(|at| situation.due_by_age(at, now));
+                    let due = Mono::earliest([expires.map(|at| situation.due(at, now)), by_age]);
+                    let outlasts_age_limit = too_old_at.is_some() && queue.is_copy_for_bridge(entry);
+                    if !outlasts_age_limit || stepped_over_bytes >= STEPPED_OVER_BYTES_MAX {
+                        break due;
+                    }
+                    copies_due = Mono::earliest([copies_due, due]);
+                    stepped_over_bytes += u64::from(entry.message.size());
+                    from = entry.seq + 1;
+                }
+                None if !queue.is_spilled() => break None,
+                // The rest is on disk. This function is called again when the read has finished.
+                None if matches!(queue.load(), Load::Asked { .. }) => return,
+                None if queue.load() == Load::Idle && has_room => return self.ask(key, page, None),
+                None => break Some(retry_at(queue.serial(), now.mono)),
+            }
+        };
+        let mut next = Mono::earliest([copies_due, rest_due]);
+
+        // Deliveries in flight grow old too, and may return to the queue.
+        if situation.age_secs_max.is_some() && self.queues[key].unsettled() > 0 {
+            next = Mono::earliest([next, Some(now.mono.plus_millis(situation.interval_millis()))]);
+        }
+
+        self.queues[key].note_pass_end(now.wall);
+        // An offline session has no use for the page that the pass has loaded.
+        if !situation.is_connected && !situation.is_swept {
+            self.queues[key].trim(0, &mut self.budget);
+        }
+        self.timers.set_pass(key, &mut self.queues[key], next.map_or(Pass::None, Pass::Due));
+    }
+}
+
+/// When the pass over the queue with this serial number tries again to read from the store. One message can make
+/// thousands of offline sessions due at once. If they all retried together, only a few would get to read.
+fn retry_at(serial: u32, now: Mono) -> Mono {
+    let head_start = u64::from(serial) * RETRY_SPACING_MILLIS % (RETRY_MILLIS - SHORT_PASS_MILLIS_MIN);
+    now.plus_millis(RETRY_MILLIS - head_start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passes_are_rare_unless_the_queue_is_a_bridges_or_the_disk_fills() {
+        let offline = Situation::default();
+        let now = Now::default();
+        let due = |situation: Situation, millis| {
+            situation.due(Wall(now.wall.0 + millis), now).millis_since(now.mono)
+        };
+        assert_eq!(
+            [due(offline, 5), due(offline, 2 * PASS_MILLIS_MIN)],
+            [PASS_MILLIS_MIN, 2 * PASS_MILLIS_MIN]
+        );
+        assert_eq!(due(Situation { is_of_bridge: true, ..offline }, 5), SHORT_PASS_MILLIS_MIN);
+        assert_eq!(due(Situation { is_short_of_disk: true, ..offline }, 5), SHORT_PASS_MILLIS_MIN);
+    }
+
+    #[test]
+    fn only_the_first_message_plans_a_pass_but_each_one_of_a_bridge() {
+        let offline = Situation::default();
+        let online = Situation { is_connected: true, ..offline };
+        let bridge = Situation { is_of_bridge: true, ..online };
+        let plans = |pass, is_first| [offline, online, bridge].map(|of| of.replaces(pass, Mono(5), is_first));
+        assert_eq!(
+            [plans(Pass::None, true), plans(Pass::None, false)],
+            [[true, false, true], [false, false, true]]
+        );
+        assert_eq!(plans(Pass::Due(Mono(6)), false), [false, false, true]);
+        assert_eq!([plans(Pass::Due(Mono(5)), false), plans(Pass::Reading, true)], [[false; 3]; 2]);
+    }
+}

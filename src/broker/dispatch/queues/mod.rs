@@ -1,0 +1,151 @@
+//! Creating and removing queues, and returning deliveries to them.
+
+mod age_limit;
+pub(crate) mod expiry;
+pub(crate) mod owners;
+pub(crate) mod paging;
+mod spill;
+
+use hashbrown::HashSet;
+use tidegate_model::storage::Space;
+use tidegate_model::storage::indexed_headers::IndexedHeaders;
+use tidegate_model::{GroupKey, Now, Outflow, QueueKey, QueueLimits, Seq, topic};
+
+use super::Dispatcher;
+use super::named::dead_letters::{DeadLetter, Reason};
+use super::named::delays::delay_after;
+use crate::queue::expiry::Pass;
+use crate::queue::group::named::Attempt;
+use crate::queue::window::Entry;
+use crate::queue::{Load, Owner, Queue};
+use crate::session::ServedQueues;
+use crate::session::inflight::Slot;
+
+impl Dispatcher {
+    /// Creates an empty queue with the limits that are configured for `name`. A `durable` queue is also
+    /// created in the store.
+    pub(crate) fn create_queue(&mut self, owner: Owner, durable: bool, name: &str) -> QueueKey {
+        let id = durable.then(|| self.queues.new_id());
+        if let Some(id) = id {
+            self.journal.create_queue(id);
+            // With this row the store notes, from the first message on, what selectors may ask for.
+            if owner.group().is_some() && topic::is_queue(name) {
+                self.journal.put(Space::Broker, IndexedHeaders::key(id), IndexedHeaders::default().encode());
+            }
+        }
+        let queue = Queue::new(owner, self.queues.new_serial(), id, self.limits_of(owner, name));
+        self.add_queue(name, queue)
+    }
+
+    /// The configured limits of the queue that `owner` has under `name`.
+    pub(crate) fn limits_of(&self, owner: Owner, name: &str) -> QueueLimits {
+        match owner {
+            Owner::Session(_) => self.limits.limits_of_session(name).limits,
+            Owner::Group(_) => self.limits.limits_of(name).limits,
+        }
+    }
+
+    /// Removes a queue with everything in it.
+    pub(crate) fn remove_queue(&mut self, key: QueueKey) {
+        self.timers.set_pass(key, &mut self.queues[key], Pass::None);
+        self.release_delayed(key);
+        let mut queue = self.queues.remove(key);
+        self.blockages.forget(key);
+        self.ledgers.close(key, &mut queue);
+        self.stats.dropped_with_session += queue.messages();
+        queue.release(&mut self.budget);
+        if let Load::Asked { reserved, .. } = queue.load() {
+            self.budget.unreserve(reserved);
+            self.loads.end();
+        }
+        if let Some(id) = queue.id() {
+            self.journal.delete_queue(id);
+        }
+        // Its page may have been the last one in flight, for which others wait.
+        self.request_waiting_pages();
+    }
+
+    /// Returns the deliveries of consumers that leave to their queues. A consumer works in order, so only its
+    /// oldest that is not `excused` has failed. Returns the groups whose deliveries the caller must resume.
+    pub(crate) fn give_back_all(
+        &mut self,
+        oldest_first: Vec<Slot>,
+        excused: &ServedQueues,
+        now: Now,
+    ) -> Vec<GroupKey> {
+        let mut consumers = HashSet::new();
+        let mut groups = Vec::new();
+        for slot in oldest_first {
+            let consumer = slot.held.as_ref().and_then(|held| held.consumer);
+            let is_excused = excused.excuses(slot.queue, slot.number());
+            let has_failed = !is_excused && consumers.insert((slot.queue.key, consumer));
+            let attempt = if has_failed { Attempt::Failed } else { Attempt::Untried };
+            groups.extend(self.give_back(slot, attempt, now));
+        }
+        groups
+    }
+
+    /// Returns an unacknowledged message to its place in a group's queue, now or after its delay. One that has
+    /// failed too often becomes a dead letter. Returns the group, whose deliveries the caller must resume.
+    pub(crate) fn give_back(&mut self, slot: Slot, attempt: Attempt, now: Now) -> Option<GroupKey> {
+        let Slot { seq, size, queue: from, held, .. } = slot;
+        let mut held = held?;
+        self.budget.sub_unsettled(held.memory());
+        let group = self.queues.current(from)?.owner().group();
+        self.stats.returned += 1;
+        held.redeliveries = group.map_or(0, |group| self.groups[group].count_return(seq, attempt));
+        let is_dead = self.enqueue_dead(from, &held, Reason::Redeliveries, now) == DeadLetter::Enqueued;
+        let queue = &mut self.queues[from.key];
+        if is_dead {
+            self.stats.settled_refused += 1;
+            queue.settle(size, Outflow::DeadLetter, &mut self.budget);
+            queue.settle_stored_in(&mut self.journal, seq, size);
+            self.groups.forget_message(queue, seq);
+        } else if attempt == Attempt::Failed
+            && let Some(delay) = self.groups[group?].def().and_then(|def| delay_after(held.redeliveries, def))
+        {
+            self.delay_job(from.key, seq, held, now.mono + delay);
+        } else {
+            self.put_back(from.key, held.into_entry(seq));
+        }
+        group
+    }
+
+    /// Lets a message that was handed out wait in its place again, where selectors and bridges find it too.
+    pub(super) fn put_back(&mut self, key: QueueKey, entry: Entry) {
+        let seq = entry.seq;
+        let queue = &mut self.queues[key];
+        queue.give_back(entry, &mut self.budget);
+        if let Some(group) = queue.owner().group() {
+            self.groups[group].rescan(seq, queue.spilled_from());
+            self.groups[group].offer_to_bridges(seq);
+        }
+    }
+
+    /// Forgets earlier deliveries of the message `seq`, so that it is not resent. For a message that is
+    /// removed or skipped without its consumer's acknowledgement.
+    pub(crate) fn forget_delivery(&mut self, queue: QueueKey, seq: Seq) {
+        if let Owner::Session(key) = self.queues[queue].owner() {
+            self.sessions[key].take_resend(seq);
+        }
+        self.groups.forget_message(&mut self.queues[queue], seq);
+    }
+
+    /// Skips the first message of a bridge's stored queue, which no `out` rule matches any more. It stays in
+    /// the queue.
+    #[inline(never)]
+    pub(super) fn skip_unmatched(&mut self, queue: QueueKey) {
+        if let Some(entry) = self.queues[queue].hand_out(&mut self.budget) {
+            self.queues[queue].postpone_unmatched(entry.seq);
+            self.forget_delivery(queue, entry.seq);
+        }
+    }
+
+    /// Enters a new or recovered queue into the tables.
+    pub(crate) fn add_queue(&mut self, name: &str, queue: Queue) -> QueueKey {
+        let key = self.queues.insert(queue);
+        self.ledgers.open(name, key, &mut self.queues[key]);
+        self.place_queue(key);
+        key
+    }
+}

@@ -1,0 +1,145 @@
+//! Carries out what `space` decides about the messages that fill a disk: expired ones leave, and the oldest
+//! ones of `drop-head` make room.
+
+use tidegate_model::{DropCause, Mono, Now, Overflow, QueueKey, Seq, StoreEvent};
+
+use super::{Claim, PendingDrop, Shortage, Watch};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::queues::owners::Owners;
+
+impl Dispatcher {
+    /// Why the disk has no room for a message in this queue, and whether older messages can be dropped for
+    /// it. `None`: the disk has room.
+    pub(crate) fn disk_shortage(&self, key: QueueKey, claim: Claim) -> Option<Shortage> {
+        self.disk.shortage(key, claim, &self.queues, self.owners())
+    }
+
+    /// Records the disk usage that the store reports. Returns `true` if a fill percentage has changed, so
+    /// that [`review_disks`](Self::review_disks) is due.
+    pub(crate) fn count_disk(&mut self, event: &StoreEvent) -> bool {
+        let disk = &mut self.disk;
+        let budget = &mut self.budget;
+        match *event {
+            StoreEvent::Capacity(capacity) => disk.set_capacity(None, capacity, budget),
+            StoreEvent::Backlog(backlog, capacity) => disk.set_capacity(Some(backlog), capacity, budget),
+            StoreEvent::Room(backlog, room) => disk.set_room(backlog, room, budget),
+            _ => false,
+        }
+    }
+
+    /// Adds finished writes to the disk usage. Returns `true` if a fill percentage has changed: the caller
+    /// then runs [`review_disks`](Self::review_disks), and calls this function again.
+    pub(crate) fn count_durable(&mut self) -> bool {
+        self.disk.count_durable(&self.journal, &mut self.budget)
+    }
+
+    /// Whether the periodic check of disk space is due. After `true`, the caller must run that check.
+    #[inline]
+    pub(crate) fn take_due_review(&mut self, now: Mono) -> bool {
+        self.disk.take_due_review(now)
+    }
+
+    /// Tells the accounting of disk space and of dead letters that an operator has moved a message between queues.
+    pub(crate) fn note_move(&mut self) {
+        self.disk.note_move();
+        self.dead_letter_room.note_move();
+    }
+
+    /// Removes expired messages where a disk fills, and decides which queues must stop growing or drop
+    /// messages. Returns the queues whose clients may be [stalled](super::Disk::stalled_clients), the
+    /// largest first.
+    #[inline(never)]
+    pub(crate) fn review_disks(&mut self, now: Now) -> Vec<QueueKey> {
+        match self.disk.begin_review(&self.queues, Owners::new(&self.sessions, &self.groups), now.mono) {
+            Watch::Off => return Vec::new(),
+            Watch::Begins => self.timers.move_passes(&mut self.queues, now.mono),
+            Watch::Continues => {}
+        }
+        for key in Vec::from(self.disk.swept()) {
+            self.begin_pass(key, now);
+        }
+        self.disk.end_review(&self.queues, Owners::new(&self.sessions, &self.groups))
+    }
+
+    /// Drops older messages to make disk space for one of `size` bytes that is to join the queue. With
+    /// `capped_only`, only topics that have reached their disk limit (`disk_part`) lose messages. Returns
+    /// `false` if the new message must be dropped instead.
+    #[inline(never)]
+    pub(crate) fn displace(&mut self, key: QueueKey, size: u32, capped_only: bool) -> bool {
+        while let Some(longest) = self.disk.backlog_to_shorten(key, capped_only, &self.queues, self.owners())
+        {
+            let before = self.queues[longest].messages();
+            self.disk.schedule_drop(longest, &self.queues[longest], size.into(), capped_only);
+            if self.drop_pending(longest) || self.queues[longest].messages() < before || !capped_only {
+                return true;
+            }
+        }
+        !capped_only || self.queues[key].overflow() != Overflow::DropHead
+    }
+
+    /// Drops old messages of `drop-head` queues for the publishers that wait for disk space, and resumes
+    /// unfinished drops.
+    pub(crate) fn make_room_for_waiting(&mut self) {
+        while let Some((key, bytes)) =
+            self.disk.next_drop_for_waiting(&self.queues, Owners::new(&self.sessions, &self.groups))
+        {
+            self.disk.schedule_drop(key, &self.queues[key], bytes, false);
+            self.drop_pending(key);
+        }
+        // Memory for a page may have been lacking.
+        for key in self.disk.queues_with_pending_drops(&self.queues) {
+            self.drop_pending(key);
+        }
+    }
+
+    /// Drops the old messages that the queue has been told to give up for disk space. Those that are only on
+    /// disk are requested, and dropped later. Returns `false`, and cancels the rest, if too few messages may
+    /// be dropped.
+    #[inline(never)]
+    pub(crate) fn drop_pending(&mut self, key: QueueKey) -> bool {
+        let queue_ref = self.queues.reference(key);
+        let Some(mut pending) = self.disk.take_pending_drop(queue_ref).filter(|drop| drop.bytes() > 0) else {
+            return true;
+        };
+        let has_parts = self.disk.has_parts();
+        loop {
+            // Messages go first whose topic has reached its own disk limit (`disk_part`).
+            let capped = if has_parts { self.oldest_capped(key, &pending) } else { None };
+            if capped.is_none() {
+                if has_parts && self.disk.may_have_capped_on_disk(&self.queues[key]) {
+                    self.request_load(key);
+                    break;
+                }
+                pending.forget_capped();
+            }
+            let before = self.queues[key].bytes();
+            if pending.bytes() == 0 || !self.drop_waiting(key, capped, DropCause::DiskFull) {
+                break;
+            }
+            if pending.count_dropped(before - self.queues[key].bytes()) {
+                return true;
+            }
+        }
+        let continues = pending.bytes() > 0 && self.queues[key].is_spilled();
+        if continues {
+            self.disk.return_pending_drop(queue_ref, pending);
+        }
+        continues
+    }
+
+    /// The queue's oldest droppable message in memory whose topic has reached its disk limit (`disk_part`).
+    /// Later calls skip the messages before that one.
+    fn oldest_capped(&mut self, key: QueueKey, pending: &PendingDrop) -> Option<Seq> {
+        loop {
+            let entry = self.queues[key].next_waiting(self.queues[key].spares_below)?;
+            let seq = entry.seq;
+            let message = entry.message.clone();
+            if pending.is_capped(self.treatment_of(message.topic()).disk_part)
+                && self.sessions.may_drop(self.queues[key].owner(), seq)
+            {
+                return Some(seq);
+            }
+            self.queues[key].spares_below = seq + 1;
+        }
+    }
+}

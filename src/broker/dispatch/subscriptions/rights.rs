@@ -1,0 +1,106 @@
+//! Applies what [`access`](super::access) decides to sessions and their queues.
+
+use tidegate_access::Identity;
+use tidegate_access::policy::AccessRules;
+use tidegate_model::status::UndeliveredCause;
+use tidegate_model::topic::Filter;
+use tidegate_model::{Message, Now, SessionKey, SharedSort};
+
+use super::access::Access;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::classes::is_memory;
+use crate::queue::Discard;
+
+impl Dispatcher {
+    /// Puts new access rules into force, and recomputes the rights of every session.
+    pub(crate) fn set_access(&mut self, rules: AccessRules) {
+        // A comparison reads every rule, so it is made once and not for each session.
+        let is_same_acl = self.access.rules().rules == rules.rules;
+        self.access = Access::new(rules);
+        let keys: Vec<SessionKey> = self.sessions.iter().map(|(key, _)| key).collect();
+        for key in keys {
+            if is_same_acl && self.sessions[key].keep_rights(self.access.rules().rules.as_ref()) {
+                continue;
+            }
+            let has_backlog = self.session_queues().has_backlog(key);
+            self.access.refresh(&mut self.sessions[key], has_backlog, &self.groups, &self.limits);
+        }
+    }
+
+    /// Resumes the deliveries of all named queues and shared subscriptions after a change of the ACL, which
+    /// may allow members to read again.
+    pub(crate) fn pump_all_groups(&mut self, now: Now) {
+        let sessions = self.sessions.by_client().values();
+        let mut groups: Vec<_> = sessions.flat_map(|key| self.sessions[*key].groups()).copied().collect();
+        groups.shared_sort();
+        groups.dedup();
+        for group in groups {
+            if is_memory(&self.groups[group]) {
+                self.pump_memory(group, now);
+            } else {
+                self.pump_group(group, now);
+            }
+        }
+    }
+
+    /// Sets the identity and the rights of a session whose client has connected.
+    pub(crate) fn set_identity(&mut self, key: SessionKey, identity: Identity) {
+        let has_backlog = self.session_queues().has_backlog(key);
+        let session = &mut self.sessions[key];
+        if self.access.log_in(session, identity) {
+            self.access.refresh(session, has_backlog, &self.groups, &self.limits);
+        }
+    }
+
+    /// Whether the ACL lets the session's client subscribe to `filter`. If only some of its topics are
+    /// readable, each later delivery is checked. `competing`: the filter is a shared subscription or a named
+    /// queue.
+    pub(crate) fn may_subscribe_to(&mut self, key: SessionKey, filter: &Filter, competing: bool) -> bool {
+        let session = &mut self.sessions[key];
+        let Some(rights) = session.rights() else { return true };
+        if !rights.subscribe(&filter.filter, competing).allowed {
+            self.stats.denied_subscribes += 1;
+            return false;
+        }
+        if !competing && !rights.reads_all(&filter.filter) {
+            session.start_filtering();
+        }
+        true
+    }
+
+    /// Whether the message may go to the session's client, and joins no other queue of the same bridge
+    /// instead.
+    #[inline(always)]
+    pub(crate) fn may_deliver(&self, key: SessionKey, message: &Message) -> bool {
+        self.may_deliver_as(key, message, || message.source().is_some_and(|source| source.is_high))
+    }
+
+    /// Whether the ACL lets the session receive the message and, for a bridge, whether this session has the
+    /// right priority and central broker. `was_high` says whether the message came in a pack with high
+    /// priority.
+    #[inline(always)]
+    pub(crate) fn may_deliver_as(
+        &self,
+        key: SessionKey,
+        message: &Message,
+        was_high: impl Fn() -> bool,
+    ) -> bool {
+        let session = &self.sessions[key];
+        session.may_receive(message)
+            && session.share().is_none_or(|share| {
+                self.placements.may_join(share, message.topic(), was_high(), &self.sessions)
+            })
+    }
+
+    /// Drops the first message of the session's queue, which the ACL no longer lets its client read.
+    pub(crate) fn drop_denied_front(&mut self, key: SessionKey) {
+        let session = &mut self.sessions[key];
+        let own = session.queue();
+        let queue = &mut self.queues[own];
+        let Some(entry) = queue.discard(&mut self.budget, Discard::Denied, |_| true) else { return };
+        session.cancel_resend(entry.seq, &mut self.journal);
+        self.stats.dropped_denied += 1;
+        queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
+        self.note_undelivered(own, UndeliveredCause::Denied, 1);
+    }
+}
