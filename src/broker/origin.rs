@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use tidegate_model::{DropCause, Overflow, Qos, SessionKey};
 
 use crate::dispatch::space::NoSpace;
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 use crate::queue::QueueRef;
 use crate::queue::overflow::OverflowOutcome::{self, Accept, DropNew, Refuse};
 
@@ -34,7 +34,7 @@ pub(crate) enum MessageOrigin<'a> {
     Committed {
         commit: Commit<'a>,
         /// A queue that has accepted a part of the commit since then accepts the rest too.
-        since: Moment,
+        since: CommitPoint,
     },
 }
 

@@ -9,7 +9,7 @@ use tidegate_model::{ClientEvent, GroupKey, Now, ReplyTag, SessionKey, Subscribe
 use super::verbose;
 use crate::Broker;
 use crate::dispatch::publish::backpressure::Handled;
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 use crate::session::RetainedJob;
 use crate::session::rows::{encode_subscription, numbered_key};
 
@@ -44,7 +44,7 @@ impl Broker {
             })
             .collect();
         let after = if stored {
-            self.dispatcher.journal.moment()
+            self.dispatcher.journal.commit_point()
         } else {
             self.dispatcher.sessions[key].selected_at()
         };
@@ -144,8 +144,8 @@ impl Broker {
                 Some(existed)
             })
             .collect();
-        self.links.answer_watchers(&mut self.dispatcher, Moment::PAST);
-        let after = if stored { self.dispatcher.journal.moment() } else { Moment::PAST };
+        self.links.answer_watchers(&mut self.dispatcher, CommitPoint::PAST);
+        let after = if stored { self.dispatcher.journal.commit_point() } else { CommitPoint::PAST };
         self.dispatcher.answer(key, after, ClientEvent::Unsubscribed { tag, existed });
     }
 }

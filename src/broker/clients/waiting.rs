@@ -3,7 +3,7 @@
 use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Mono, Now, QueueKey};
 
 use crate::Broker;
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 use crate::queue::flow_control::Wait;
 use crate::queue::overflow::OverflowOutcome;
 
@@ -54,13 +54,13 @@ impl Broker {
 
     /// Requests an immediate commit of all operations so far. Pass the result to
     /// [`is_written`](Self::is_written).
-    pub fn write_at_once(&mut self) -> Moment {
+    pub fn write_at_once(&mut self) -> CommitPoint {
         self.dispatcher.journal.write_at_once()
     }
 
     /// Whether all operations before [`write_at_once`](Self::write_at_once) are durable or no longer need a
     /// write.
-    pub fn is_written(&mut self, asked: Moment) -> bool {
+    pub fn is_written(&mut self, asked: CommitPoint) -> bool {
         self.dispatcher.journal.is_written(asked)
     }
 

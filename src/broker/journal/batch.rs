@@ -1,6 +1,6 @@
 //! The operations of the open batch.
 //!
-//! An operation keeps its [`Place`] until the batch is submitted. A cancelled one frees its memory at once
+//! An operation keeps its [`OpIndex`] until the batch is submitted. A cancelled one frees its memory at once
 //! and leaves a placeholder. A steady flow that is settled in time keeps one batch open for hours, so
 //! [`compact`](OpenBatch::compact) removes the placeholders at the front.
 
@@ -14,20 +14,20 @@ const OPS_KEPT_MAX: usize = 4096;
 /// The fewest operations that join a batch between two removals of its cancelled operations.
 const COMPACT_OPS_MIN: usize = 256;
 
-/// Identifies an operation for the store by its position among all operations. Places ascend and are never
+/// Identifies an operation for the store by its position among all operations. Indexes ascend and are never
 /// reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place(u64);
+pub struct OpIndex(u64);
 
 /// The operations that have not been submitted to the store yet.
 #[derive(Debug, Default)]
 pub(super) struct OpenBatch {
     ops: Vec<Op>,
-    /// The place that corresponds to index 0 of `ops`.
+    /// The index that corresponds to the first of `ops`.
     offset: u64,
-    /// The first place that can still be looked up. Earlier operations were submitted, or were removed or
+    /// The first index that can still be looked up. Earlier operations were submitted, or were removed or
     /// moved when cancelled ones were cleared away.
-    first: Place,
+    first: OpIndex,
     /// The number of entries in `ops` that write nothing: cancelled operations, and marks where the store may
     /// split the batch.
     fillers: usize,
@@ -41,13 +41,13 @@ pub(super) struct OpenBatch {
 impl OpenBatch {
     /// Appends an operation. `memory` is what it keeps alive beside itself, in bytes.
     #[inline]
-    pub(super) fn push(&mut self, op: Op, memory: usize) -> Place {
-        let place = self.end();
+    pub(super) fn push(&mut self, op: Op, memory: usize) -> OpIndex {
+        let op_index = self.end();
         let memory = memory + size_of::<Op>();
         self.memory += memory;
         self.added += memory as u64;
         self.ops.push(op);
-        place
+        op_index
     }
 
     /// Charges `memory` more bytes for the next operation. They count until the batch ends.
@@ -63,8 +63,8 @@ impl OpenBatch {
     }
 
     #[inline]
-    pub(super) fn end(&self) -> Place {
-        Place(self.offset + self.ops.len() as u64)
+    pub(super) fn end(&self) -> OpIndex {
+        OpIndex(self.offset + self.ops.len() as u64)
     }
 
     #[inline]
@@ -89,31 +89,31 @@ impl OpenBatch {
     }
 
     #[inline]
-    fn index(&self, place: Place) -> Option<usize> {
-        (place >= self.first).then(|| (place.0 - self.offset) as usize)
+    fn index(&self, op_index: OpIndex) -> Option<usize> {
+        (op_index >= self.first).then(|| (op_index.0 - self.offset) as usize)
     }
 
     #[inline]
-    pub(super) fn op(&self, place: Place) -> Option<&Op> {
-        self.ops.get(self.index(place)?)
+    pub(super) fn op(&self, op_index: OpIndex) -> Option<&Op> {
+        self.ops.get(self.index(op_index)?)
     }
 
     #[inline]
-    pub(super) fn op_mut(&mut self, place: Place) -> Option<&mut Op> {
-        self.index(place).and_then(|at| self.ops.get_mut(at))
+    pub(super) fn op_mut(&mut self, op_index: OpIndex) -> Option<&mut Op> {
+        self.index(op_index).and_then(|at| self.ops.get_mut(at))
     }
 
-    /// Whether the message or row at `place`, which has joined this batch, was cancelled and will not be
+    /// Whether the message or row at `op_index`, which has joined this batch, was cancelled and will not be
     /// written.
     #[inline]
-    pub(super) fn is_cancelled(&self, place: Place) -> bool {
-        self.op(place).is_none_or(is_placeholder)
+    pub(super) fn is_cancelled(&self, op_index: OpIndex) -> bool {
+        self.op(op_index).is_none_or(is_placeholder)
     }
 
-    /// Removes `queue` from the targets of the message at `place`. Returns whether that has cancelled the
+    /// Removes `queue` from the targets of the message at `op_index`. Returns whether that has cancelled the
     /// message, because no target is left.
-    pub(super) fn cancel_target(&mut self, place: Place, queue: QueueId) -> bool {
-        let Some(Op::Enqueue { message, targets }) = self.op_mut(place) else { return false };
+    pub(super) fn cancel_target(&mut self, op_index: OpIndex, queue: QueueId) -> bool {
+        let Some(Op::Enqueue { message, targets }) = self.op_mut(op_index) else { return false };
         targets.retain(|target| target.queue != queue);
         if !targets.is_empty() {
             self.memory -= COPY_BYTES;
@@ -121,24 +121,24 @@ impl OpenBatch {
         }
 
         let memory = message.memory();
-        self.cancel(place, memory);
+        self.cancel(op_index, memory);
         true
     }
 
-    /// Takes back the write or deletion of a row at `place`, so that the store never sees it. `false`: it is
+    /// Takes back the write or deletion of a row at `op_index`, so that the store never sees it. `false`: it is
     /// not in this batch.
-    pub(super) fn cancel_row(&mut self, place: Place) -> bool {
-        let memory = match self.op(place) {
+    pub(super) fn cancel_row(&mut self, op_index: OpIndex) -> bool {
+        let memory = match self.op(op_index) {
             Some(Op::Put { key, value, .. }) if !key.is_empty() => key.len() + value.len(),
             Some(Op::Delete { key, .. }) => key.len(),
             _ => return false,
         };
-        self.cancel(place, memory);
+        self.cancel(op_index, memory);
         true
     }
 
-    fn cancel(&mut self, place: Place, memory: usize) {
-        if let Some(op) = self.op_mut(place) {
+    fn cancel(&mut self, op_index: OpIndex, memory: usize) {
+        if let Some(op) = self.op_mut(op_index) {
             *op = Op::Put { space: Space::Broker, key: Box::default(), value: Box::default() };
             self.memory -= memory;
             self.fillers += 1;
@@ -155,13 +155,13 @@ impl OpenBatch {
     }
 
     /// Removes the cancelled operations and split points before the first other operation that is not a
-    /// settlement. Later operations keep their places.
+    /// settlement. Later operations keep their indexes.
     #[inline(never)]
     fn remove_leading_fillers(&mut self) {
         let is_filler = |op: &Op| is_placeholder(op) || matches!(op, Op::SplitPoint);
         let front_len =
             self.ops.iter().take_while(|op| is_filler(op) || matches!(op, Op::Settle { .. })).count();
-        self.first = self.first.max(Place(self.offset + front_len as u64));
+        self.first = self.first.max(OpIndex(self.offset + front_len as u64));
 
         let removed = self.ops.extract_if(..front_len, |op| is_filler(op)).count();
         self.offset += removed as u64;
@@ -202,7 +202,7 @@ fn is_placeholder(op: &Op) -> bool {
 mod tests {
     use super::*;
 
-    fn put(batch: &mut OpenBatch, key: u8) -> Place {
+    fn put(batch: &mut OpenBatch, key: u8) -> OpIndex {
         batch.push(Op::Put { space: Space::Will, key: [key].into(), value: [0; 9].into() }, 10)
     }
 

@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 
 use tidegate_model::Mono;
 
-use super::batch::{OpenBatch, Place};
+use super::batch::{OpIndex, OpenBatch};
 
 /// The longest that the write of a settlement, which removes a delivered message from the store, is delayed.
 const SETTLEMENT_MILLIS_MAX: u64 = 60_000;
@@ -32,14 +32,14 @@ pub(super) struct Deadline {
     pub(super) write_by: Mono,
     /// The message that the deadline is for. The deadline lapses if consumers settle it before it is written.
     /// `None`: it never lapses.
-    pub(super) place: Option<Place>,
+    pub(super) op_index: Option<OpIndex>,
     /// For a message that was acknowledged early: the time by which it is promised to be durable.
     pub(super) durable_by: Option<Mono>,
 }
 
 impl Deadline {
     fn has_ended(&self, batch: &OpenBatch) -> bool {
-        self.place.is_some_and(|place| batch.is_cancelled(place))
+        self.op_index.is_some_and(|op_index| batch.is_cancelled(op_index))
     }
 }
 
@@ -107,7 +107,7 @@ impl BatchHolds {
     pub(super) fn defer_relaxed(&mut self, write_by: Mono) {
         if self.relaxed_rows_by.is_none_or(|known| write_by < known) {
             self.relaxed_rows_by = Some(write_by);
-            self.insert(Deadline { write_by, place: None, durable_by: None });
+            self.insert(Deadline { write_by, op_index: None, durable_by: None });
         }
     }
 

@@ -13,7 +13,7 @@ use hashbrown::HashMap;
 use tidegate_model::{ConnId, Mono};
 
 use super::answers::Condition;
-use super::{AckPolicy, Place, Waiter};
+use super::{AckPolicy, OpIndex, Waiter};
 
 /// An answer that waits in its connection's own list, because it or an earlier one is a deliberately delayed
 /// acknowledgement.
@@ -43,7 +43,7 @@ pub(super) struct Lines {
     /// blocks no other connection. No list is empty.
     held: BTreeMap<ConnId, VecDeque<HeldAnswer>>,
     /// For each message whose write is being delayed, the connection that waits for its acknowledgement.
-    publishers: HashMap<Place, ConnId>,
+    publishers: HashMap<OpIndex, ConnId>,
     /// Connections whose first answer may be able to leave.
     ready: VecDeque<ConnId>,
     /// When each probe ends, with its connection, the earliest first.
@@ -90,8 +90,8 @@ impl Lines {
     pub(super) fn push_held(&mut self, waiter: Waiter, is_first: bool, policy: AckPolicy) {
         let conn = waiter.conn;
         self.bytes += u64::from(waiter.bytes);
-        if let Some(place) = waiter.condition.place {
-            self.publishers.insert(place, conn);
+        if let Some(op_index) = waiter.condition.op_index {
+            self.publishers.insert(op_index, conn);
         }
 
         let mut not_before = Mono(0);
@@ -107,10 +107,10 @@ impl Lines {
         line.push_back(HeldAnswer { waiter, behind, not_before, is_short });
     }
 
-    /// Has the acknowledgement of the message at `place` checked again, because its consumers have settled it
+    /// Has the acknowledgement of the message at `op_index` checked again, because its consumers have settled it
     /// and it needs no write.
-    pub(super) fn on_cancel(&mut self, place: Place) {
-        if let Some(conn) = self.publishers.remove(&place) {
+    pub(super) fn on_cancel(&mut self, op_index: OpIndex) {
+        if let Some(conn) = self.publishers.remove(&op_index) {
             self.ready.push_back(conn);
         }
         self.has_changed = true;
@@ -150,7 +150,7 @@ impl Lines {
 
     /// Forgets who waits for which message of the open batch, when that is submitted or discarded.
     #[inline]
-    pub(super) fn forget_places(&mut self) {
+    pub(super) fn forget_op_indexes(&mut self) {
         self.publishers.clear();
     }
 

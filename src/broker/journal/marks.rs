@@ -5,14 +5,14 @@
 use tidegate_model::storage::{BatchId, Op};
 use tidegate_model::{QueueId, Seq};
 
-use super::{Journal, Moment, Place};
+use super::{CommitPoint, Journal, OpIndex};
 
 /// What one queue remembers of the batches that its latest messages and settlements are in.
 #[derive(Debug, Default)]
 pub struct Marks {
-    /// The place of the latest operation that removes messages of the queue from the store. It is extended if
+    /// The index of the latest operation that removes messages of the queue from the store. It is extended if
     /// the next message is settled too.
-    settled: Option<Place>,
+    settled: Option<OpIndex>,
     /// The latest batch that has added messages to the queue, and the first message that it has added.
     enqueued: (BatchId, Seq),
     /// How many of the queue's messages in the batch `enqueued` are not settled.
@@ -23,9 +23,9 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Records that the message `seq` joins the queue in the batch of the moment `at`.
+    /// Records that the message `seq` joins the queue in the batch of the commit point `at`.
     #[inline]
-    pub fn enqueue(&mut self, seq: Seq, at: Moment) {
+    pub fn enqueue(&mut self, seq: Seq, at: CommitPoint) {
         if self.enqueued.0 != at.0 {
             self.enqueued = (at.0, seq);
             self.unsettled = 0;
@@ -35,19 +35,19 @@ impl Marks {
 
     /// Records that the message `seq` joins the queue in an atomic step, such as a transaction, and so must
     /// not be delivered before `at` is durable.
-    pub fn join(&mut self, seq: Seq, at: Moment) {
+    pub fn join(&mut self, seq: Seq, at: CommitPoint) {
         self.joined = (at.0, seq);
     }
 
-    /// The moment from which the message `seq` may be delivered, if it joined the queue in an atomic step.
+    /// The commit point from which the message `seq` may be delivered, if it joined the queue in an atomic step.
     /// The result may be later than necessary.
-    pub fn joined(&self, seq: Seq) -> Moment {
-        if seq <= self.joined.1 { Moment(self.joined.0) } else { Moment::PAST }
+    pub fn joined(&self, seq: Seq) -> CommitPoint {
+        if seq <= self.joined.1 { CommitPoint(self.joined.0) } else { CommitPoint::PAST }
     }
 
-    /// Whether a message has joined the queue in an atomic step at `moment` or later.
-    pub(crate) fn has_joined_since(&self, moment: Moment) -> bool {
-        self.joined.0 >= moment.0
+    /// Whether a message has joined the queue in an atomic step at `point` or later.
+    pub(crate) fn has_joined_since(&self, point: CommitPoint) -> bool {
+        self.joined.0 >= point.0
     }
 
     /// Forgets the queue's operations in the open batch, because the queue now has another ID in the store,
@@ -81,10 +81,10 @@ impl Journal {
         if self.cancellable.is_empty() {
             return false;
         }
-        let Some(place) = self.cancellable.remove(&(queue, seq)) else { return false };
+        let Some(op_index) = self.cancellable.remove(&(queue, seq)) else { return false };
         marks.unsettled = marks.unsettled.saturating_sub(1);
-        if self.batch.cancel_target(place, queue) {
-            self.lines.on_cancel(place);
+        if self.batch.cancel_target(op_index, queue) {
+            self.lines.on_cancel(op_index);
         }
         true
     }
@@ -94,8 +94,8 @@ impl Journal {
     pub(crate) fn settle(&mut self, marks: &mut Marks, queue: QueueId, seq: Seq, size: u32) {
         if !marks.is_older(seq, self.open) {
             marks.unsettled = marks.unsettled.saturating_sub(1);
-        } else if let Some(place) = marks.settled.filter(|place| self.split_points.is_before(*place))
-            && let Some(Op::Settle { first, count, bytes, .. }) = self.batch.op_mut(place)
+        } else if let Some(op_index) = marks.settled.filter(|op_index| self.split_points.is_before(*op_index))
+            && let Some(Op::Settle { first, count, bytes, .. }) = self.batch.op_mut(op_index)
             && *first + *count == seq
         {
             *count += 1;

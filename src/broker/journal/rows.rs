@@ -11,7 +11,7 @@ use tidegate_model::Mono;
 use tidegate_model::limits::RETAINED_DEFER_MILLIS;
 use tidegate_model::storage::{Op, Space};
 
-use super::{Journal, Place, write_time};
+use super::{Journal, OpIndex, write_time};
 
 impl Journal {
     /// Writes a row with the open batch.
@@ -26,10 +26,10 @@ impl Journal {
         self.add(Op::Delete { space, key }, memory);
     }
 
-    /// Takes back the write of the row at `place`. `false`: the row has gone to the store, or is in a part of
+    /// Takes back the write of the row at `op_index`. `false`: the row has gone to the store, or is in a part of
     /// the batch that may be written separately, so the caller has to delete it.
-    pub(crate) fn cancel_row(&mut self, place: Place) -> bool {
-        self.split_points.is_before(place) && self.batch.cancel_row(place)
+    pub(crate) fn cancel_row(&mut self, op_index: OpIndex) -> bool {
+        self.split_points.is_before(op_index) && self.batch.cancel_row(op_index)
     }
 
     /// Lets the rows of [`put_latest`](Self::put_latest) wait up to [`RETAINED_DEFER_MILLIS`] for their

@@ -8,7 +8,7 @@
 use tidegate_model::storage::Space;
 
 use super::batch::OpenBatch;
-use super::{Journal, Place};
+use super::{Journal, OpIndex};
 
 /// The least distance between two points at which the store may split a batch into separate writes, in bytes
 /// of memory. It is a sixteenth of the smallest write-ahead log, which a record has to spare beside the largest
@@ -20,7 +20,7 @@ const PART_BYTES_MIN: u64 = 64 << 10;
 #[derive(Debug)]
 pub(super) struct SplitPoints {
     /// The first operation after the split point.
-    next: Place,
+    next: OpIndex,
     /// The value of [`OpenBatch::added`] at the split point.
     added: u64,
     part_bytes_min: u64,
@@ -28,7 +28,7 @@ pub(super) struct SplitPoints {
 
 impl Default for SplitPoints {
     fn default() -> Self {
-        Self { next: Place::default(), added: 0, part_bytes_min: PART_BYTES_MIN }
+        Self { next: OpIndex::default(), added: 0, part_bytes_min: PART_BYTES_MIN }
     }
 }
 
@@ -39,10 +39,10 @@ impl SplitPoints {
         self.added = batch.added();
     }
 
-    /// Whether all split points of the batch lie before `place`.
+    /// Whether all split points of the batch lie before `op_index`.
     #[inline]
-    pub(super) fn is_before(&self, place: Place) -> bool {
-        self.next <= place
+    pub(super) fn is_before(&self, op_index: OpIndex) -> bool {
+        self.next <= op_index
     }
 }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use tidegate_model::{BrokerConfig, ClientEvent, ConnId, SessionKey, Wall, topic};
 
 use crate::dispatch::effects::Effect;
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 use crate::session::Session;
 use crate::session::table::Sessions;
 
@@ -41,7 +41,7 @@ struct Watcher {
     answers: u64,
     /// When the unreported subscriptions are durable and acknowledged. By then they have got the local
     /// retained values.
-    after: Moment,
+    after: CommitPoint,
 }
 
 #[derive(Debug)]
@@ -138,7 +138,7 @@ impl Demand {
                 has_changed: true,
                 is_announced: false,
                 answers: 0,
-                after: Moment::PAST,
+                after: CommitPoint::PAST,
             }),
         }
     }
@@ -179,14 +179,14 @@ impl Demand {
         }
     }
 
-    /// The answers for the bridges that have asked and have news, each with the moment that it waits for. The
+    /// The answers for the bridges that have asked and have news, each with the commit point that it waits for. The
     /// changes since the last call are durable at `after`.
     pub(super) fn take_answers(
         &mut self,
-        after: Moment,
+        after: CommitPoint,
         sessions: &Sessions,
         limits: &BrokerConfig,
-    ) -> Vec<(SessionKey, Moment, ClientEvent)> {
+    ) -> Vec<(SessionKey, CommitPoint, ClientEvent)> {
         self.watchers.retain(|watcher| sessions.of_conn(watcher.conn) == Some(watcher.session));
         let mut answers = Vec::new();
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.has_changed) {
@@ -204,7 +204,7 @@ impl Demand {
                 }
             }
             let filters = watcher.watched.iter().map(Watched::answer).collect();
-            let after = std::mem::replace(&mut watcher.after, Moment::PAST);
+            let after = std::mem::replace(&mut watcher.after, CommitPoint::PAST);
             answers.push((watcher.session, after, ClientEvent::Wanted { filters }));
         }
         answers

@@ -6,7 +6,7 @@
 use tidegate_model::{Seq, Wall};
 
 use super::Queue;
-use crate::journal::{Journal, LAG_MILLIS_MAX, Moment};
+use crate::journal::{CommitPoint, Journal, LAG_MILLIS_MAX};
 
 /// The longest run of sequence numbers that may stay unwritten behind a stored message. Each costs the store
 /// a little memory.
@@ -18,21 +18,21 @@ const GONE_MAX: usize = 1 << 16;
 
 impl Queue {
     /// Records that the message `seq` is part of an atomic step, such as a transaction or a move, which is
-    /// durable `at` that moment. A volatile queue records it too, since other parts of the step may be
+    /// durable `at` that commit point. A volatile queue records it too, since other parts of the step may be
     /// stored.
-    pub(crate) fn joins(&mut self, seq: Seq, at: Moment) {
+    pub(crate) fn joins(&mut self, seq: Seq, at: CommitPoint) {
         self.marks.join(seq, at);
     }
 
     /// When the message `seq` may be delivered, if it is part of an atomic step. The result may be later than
     /// necessary.
-    pub fn joined(&self, seq: Seq) -> Moment {
+    pub fn joined(&self, seq: Seq) -> CommitPoint {
         self.marks.joined(seq)
     }
 
-    /// Whether a message has joined the queue in an atomic step at `moment` or later.
-    pub(crate) fn has_joined_since(&self, moment: Moment) -> bool {
-        self.marks.has_joined_since(moment)
+    /// Whether a message has joined the queue in an atomic step at `point` or later.
+    pub(crate) fn has_joined_since(&self, point: CommitPoint) -> bool {
+        self.marks.has_joined_since(point)
     }
 
     /// Whether the message was enqueued before the open batch.

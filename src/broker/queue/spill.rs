@@ -5,7 +5,7 @@ use tidegate_model::{QueueId, Seq};
 use super::flow_control::ConsumerState;
 use super::window::{Entry, MemoryBudget};
 use super::{Load, Queue};
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 
 impl Queue {
     /// Gives a volatile queue a copy in the store, with the same messages under new numbers; `held` are those
@@ -68,7 +68,7 @@ impl Queue {
 
     /// Puts a renumbered message back after [`spill_to_disk`](Self::spill_to_disk): into the window, unless
     /// it is `held` by a consumer.
-    pub(crate) fn readmit(&mut self, entry: Entry, held: bool, at: Moment, budget: &mut MemoryBudget) {
+    pub(crate) fn readmit(&mut self, entry: Entry, held: bool, at: CommitPoint, budget: &mut MemoryBudget) {
         self.marks.enqueue(entry.seq, at);
         if held {
             self.handed_to = self.handed_to.max(entry.seq + 1);

@@ -12,7 +12,7 @@ use tidegate_model::{BrokerConfig, Message, Mono, SessionKey, Wall};
 
 use super::sync::{Deferral, Handover, LinkAt, RetainedSync, Slice};
 use super::{Context, Retained};
-use crate::journal::{Journal, Moment};
+use crate::journal::{CommitPoint, Journal};
 use crate::session::Session;
 
 /// How far a round of resends has come. Each link gets one slice in it.
@@ -111,7 +111,7 @@ impl Retained {
         session: &Session,
         message: &Message,
         limits: &BrokerConfig,
-    ) -> Option<Moment> {
+    ) -> Option<CommitPoint> {
         let keeps_retain = self.sync.keeps_retain(session, message, self.table(), limits);
         keeps_retain.then(|| self.sync.leaves_at(session))
     }

@@ -6,7 +6,7 @@ use tidegate_model::storage::Space;
 use tidegate_model::{BrokerConfig, Message, Mono, Now, Qos, Wall};
 
 use super::table::{RetainedTable, SetOutcome};
-use crate::journal::{Journal, Moment};
+use crate::journal::{CommitPoint, Journal};
 
 /// The key of a row in stores of releases up to 0.15.0, which queued a message without room like any other. Without
 /// the row, such a message would pass for a deleted value, and be deleted at the central broker. The row's value is
@@ -25,7 +25,7 @@ pub(super) struct Rows {
     /// See [`BrokerConfig::retainable_bytes_max`].
     stored_bytes_max: u64,
     /// The disk write that contains the latest change of a retained value by a client.
-    changed_at: Moment,
+    changed_at: CommitPoint,
     /// Set if the store has values that found no room in memory at the start.
     store_has_more: bool,
     next_expiry: Option<Mono>,
@@ -47,7 +47,7 @@ impl Rows {
         Self {
             values: RetainedTable::new(limits),
             stored_bytes_max: limits.retainable_bytes_max(),
-            changed_at: Moment::PAST,
+            changed_at: CommitPoint::PAST,
             store_has_more: false,
             next_expiry: None,
         }
@@ -109,7 +109,7 @@ impl Rows {
         if write != Write::Never {
             let mut row = Vec::with_capacity(message.size() as usize);
             message.encode(&mut row);
-            self.changed_at = journal.moment();
+            self.changed_at = journal.commit_point();
             if let Write::Within(millis) = write {
                 journal.defer_rows_within(millis, now.mono);
                 journal.put_latest(Space::Retained, message.topic_bytes().into(), Some(row.into()));
@@ -129,7 +129,7 @@ impl Rows {
         // The store may have a value that memory lacks: it found no room, or its deletion is not durable yet.
         let has_row = is_stored && (existed || self.store_has_more || !journal.is_durable(self.changed_at));
         if has_row {
-            self.changed_at = journal.moment();
+            self.changed_at = journal.commit_point();
             journal.delete(Space::Retained, topic.as_bytes().into());
         }
         has_row

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use tidegate_model::{BrokerConfig, SessionKey};
 
-use crate::journal::{Journal, Moment};
+use crate::journal::{CommitPoint, Journal};
 
 /// The divisor of `store_queue_max` that gives the bytes after which slices pause.
 const STORE_QUEUE_PART: u64 = 4;
@@ -25,7 +25,7 @@ pub(super) struct Turns {
     stored_bytes: u64,
     stored_bytes_max: u64,
     /// The commit for which the slices pause.
-    paused_until: Option<Moment>,
+    paused_until: Option<CommitPoint>,
 }
 
 impl Turns {
@@ -47,7 +47,7 @@ impl Turns {
     /// Whether a session would get a slice after [`end_due_pause`](Self::end_due_pause).
     #[inline]
     pub(super) fn is_due(&self, journal: &Journal) -> bool {
-        let is_pause_over = || self.paused_until.is_none_or(|moment| journal.is_durable(moment));
+        let is_pause_over = || self.paused_until.is_none_or(|point| journal.is_durable(point));
         !self.ready.is_empty() || (!self.paused.is_empty() && is_pause_over())
     }
 
@@ -80,6 +80,6 @@ impl Turns {
     /// Ends the pause if its commit is durable.
     #[inline]
     pub(super) fn end_due_pause(&mut self, journal: &Journal) {
-        self.paused_until.take_if(|moment| journal.is_durable(*moment));
+        self.paused_until.take_if(|point| journal.is_durable(*point));
     }
 }

@@ -12,7 +12,7 @@ use tidegate_model::{Delivery, DeliveryId, DeliveryOptions, Qos, Wall};
 
 use super::Session;
 use super::inflight::{Awaits, Slot};
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 use crate::queue::QueueRef;
 
 /// The most copies of one message for one client. The last copy carries all remaining identifiers.
@@ -107,7 +107,7 @@ impl Session {
             published: Wall(0),
             seq: 0,
             queue,
-            stored_at: Moment::PAST,
+            stored_at: CommitPoint::PAST,
             held: None,
         });
         Some(id)

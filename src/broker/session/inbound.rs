@@ -6,15 +6,15 @@ use hashbrown::HashMap;
 use tidegate_model::memory::{Charge, Pool};
 use tidegate_model::{ReplyTag, SharedSort};
 
-use crate::journal::{Journal, Moment, Place};
+use crate::journal::{CommitPoint, Journal, OpIndex};
 
 /// A message that was received and not released.
 #[derive(Clone, Copy, Debug)]
 pub struct Received {
-    /// The moment from which a repeated PUBLISH may be acknowledged.
-    at: Moment,
+    /// The commit point from which a repeated PUBLISH may be acknowledged.
+    at: CommitPoint,
     /// The position of the row in the journal, if the message was acknowledged before that row was durable.
-    pub row: Option<Place>,
+    pub row: Option<OpIndex>,
     /// Whether the packet identifier has a row in the store.
     pub is_written: bool,
 }
@@ -53,19 +53,19 @@ impl Inbound {
     }
 
     /// When the message `tag` is durable, if it was received.
-    pub(crate) fn durable_at(&self, tag: ReplyTag) -> Option<Moment> {
+    pub(crate) fn durable_at(&self, tag: ReplyTag) -> Option<CommitPoint> {
         self.tags.as_ref()?.get(&tag).map(|received| received.at)
     }
 
-    /// Remembers the message `tag`, which is durable at the moment `at`.
-    pub fn insert(&mut self, tag: ReplyTag, at: Moment) {
+    /// Remembers the message `tag`, which is durable at the commit point `at`.
+    pub fn insert(&mut self, tag: ReplyTag, at: CommitPoint) {
         self.put(tag, Received { at, row: None, is_written: true });
     }
 
     /// Remembers the message `tag`, which is acknowledged before its `row` is durable. Without `is_written`
     /// it has no row.
-    pub(crate) fn insert_early(&mut self, tag: ReplyTag, row: Option<Place>, is_written: bool) {
-        self.put(tag, Received { at: Moment::PAST, row, is_written });
+    pub(crate) fn insert_early(&mut self, tag: ReplyTag, row: Option<OpIndex>, is_written: bool) {
+        self.put(tag, Received { at: CommitPoint::PAST, row, is_written });
     }
 
     /// Forgets the message `tag`. Returns `None` if it was unknown.
@@ -92,7 +92,7 @@ impl Inbound {
         self.sorted(|at| journal.is_durable(at))
     }
 
-    fn sorted(&self, wanted: impl Fn(Moment) -> bool) -> Vec<ReplyTag> {
+    fn sorted(&self, wanted: impl Fn(CommitPoint) -> bool) -> Vec<ReplyTag> {
         let entries = self.tags.iter().flat_map(|tags| tags.iter());
         let mut tags: Vec<ReplyTag> =
             entries.filter(|(_, known)| wanted(known.at)).map(|(tag, _)| *tag).collect();

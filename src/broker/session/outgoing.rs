@@ -4,7 +4,7 @@ use tidegate_model::{Delivery, DeliveryOptions, Message, Qos, Seq, Wall};
 
 use super::Session;
 use super::inflight::{Awaits, Held, Slot};
-use crate::journal::{Journal, Moment};
+use crate::journal::{CommitPoint, Journal};
 use crate::queue::QueueRef;
 use crate::queue::oldest::is_marked_as_copy;
 
@@ -17,15 +17,19 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) options: DeliveryOptions,
     /// Set if the message comes from a group's queue, to which it may have to be returned.
     pub(crate) held: Option<Box<Held>>,
-    /// The delivery must not be sent before this moment is durable.
-    pub(crate) after: Moment,
+    /// The delivery must not be sent before this commit point is durable.
+    pub(crate) after: CommitPoint,
 }
 
 impl Outgoing<'_> {
     /// Gives the message a packet identifier and a slot in `session`. Returns the delivery, and when it may
     /// be sent.
     #[inline(always)]
-    pub(crate) fn put_in_flight(self, session: &mut Session, journal: &mut Journal) -> (Delivery, Moment) {
+    pub(crate) fn put_in_flight(
+        self,
+        session: &mut Session,
+        journal: &mut Journal,
+    ) -> (Delivery, CommitPoint) {
         let Self { queue, seq, message, options, held, mut after } = self;
         // The time of a retained message does not tell how long its copy has waited for a bridge.
         let as_queued = || held.as_ref().map_or(&options, |held| &held.options);

@@ -8,7 +8,7 @@ use tidegate_model::{DeliveryId, QueueKey, ReplyTag, Seq, Wall};
 use super::Session;
 use super::inflight::{Awaits, Slot};
 use super::rows::{SessionRow, qos2_key};
-use crate::journal::{Journal, Moment};
+use crate::journal::{CommitPoint, Journal};
 use crate::pools::Pools;
 use crate::queue::QueueRef;
 use crate::queue::table::Queues;
@@ -48,7 +48,7 @@ impl Session {
 
     /// Restores a QoS 2 message that the client has sent and not released.
     pub(crate) fn restore_inbound(&mut self, tag: ReplyTag) {
-        self.inbound.insert(tag, Moment::PAST);
+        self.inbound.insert(tag, CommitPoint::PAST);
     }
 
     /// Restores the QoS 2 delivery `id` of the message `seq`. If the handshake cannot continue, its row is
@@ -72,7 +72,7 @@ impl Session {
             published: Wall(0),
             seq,
             queue: QueueRef { key: self.queue, serial: queue.serial() },
-            stored_at: Moment::PAST,
+            stored_at: CommitPoint::PAST,
             held: None,
         };
         if lacks_message || !self.inflight.restore(slot) {

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 
 use tidegate_model::BrokerConfig;
 
-use crate::journal::{Journal, Moment};
+use crate::journal::{CommitPoint, Journal};
 
 /// The memory of unpacked messages that are not on disk yet: the bytes for each pending write, the oldest
 /// first.
 #[derive(Debug, Default)]
-pub(super) struct Unsynced(VecDeque<(Moment, u64)>);
+pub(super) struct Unsynced(VecDeque<(CommitPoint, u64)>);
 
 impl Unsynced {
     #[inline]

@@ -10,14 +10,14 @@
 
 use std::collections::VecDeque;
 
-use tidegate_broker::Moment;
+use tidegate_broker::CommitPoint;
 use tidegate_model::ConnId;
 
 /// The paused connections. Each is here once.
 #[derive(Debug, Default)]
 pub(super) struct Paused {
     /// The paused connections, oldest first, each with the moment at which its answers are durable.
-    list: VecDeque<(ConnId, Moment)>,
+    list: VecDeque<(ConnId, CommitPoint)>,
     /// Whether the last turn ended although the first connection could have been resumed.
     has_more: bool,
 }
@@ -27,12 +27,12 @@ impl Paused {
         self.list.is_empty()
     }
 
-    pub(super) fn add(&mut self, id: ConnId, until: Moment) {
+    pub(super) fn add(&mut self, id: ConnId, until: CommitPoint) {
         self.list.push_back((id, until));
     }
 
     /// The moment that must be durable before the first connection is resumed.
-    pub(super) fn first(&self) -> Option<Moment> {
+    pub(super) fn first(&self) -> Option<CommitPoint> {
         self.list.front().map(|(_, until)| *until)
     }
 

@@ -16,7 +16,7 @@ use super::Dispatcher;
 use super::deliver::acks::AckOutcome;
 use super::deliver::qos0_delivery;
 use super::named::dead_letters::{DeadLetter, Reason};
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 use crate::placement::Placements;
 use crate::retained::Deferral;
 use crate::router::{Route, Sink};
@@ -127,7 +127,7 @@ impl Dispatcher {
                 self.stats.delivered[0] += 1;
                 self.stats.delivered_bytes += u64::from(message.size());
                 let delivery = qos0_delivery(message, options.clone());
-                let after = at.and(self.qos0_order.leaves_at().unwrap_or(Moment::PAST));
+                let after = at.and(self.qos0_order.leaves_at().unwrap_or(CommitPoint::PAST));
                 self.send_ordered(key, after, ClientEvent::Deliver(delivery));
             }
         }

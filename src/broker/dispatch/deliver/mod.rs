@@ -14,7 +14,7 @@ use super::effects::Effect;
 use super::named::dead_letters::{DeadLetter, Reason};
 use super::queues::owners::Owners;
 use super::queues::paging::reclaim::drop_from_largest;
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
 use crate::queue::window::{Entry, added_memory, entry_memory};
 use crate::queue::{Discard, QueueRef};
@@ -118,7 +118,7 @@ impl Dispatcher {
         {
             queue.pass(seq);
             let queue = QueueRef { key: session.queue(), serial: queue.serial() };
-            self.send(key, Outgoing { queue, seq, message, options, held: None, after: Moment::PAST });
+            self.send(key, Outgoing { queue, seq, message, options, held: None, after: CommitPoint::PAST });
             return;
         }
 
@@ -366,7 +366,7 @@ impl Dispatcher {
             }
         }
 
-        let after = after.and(self.journal.atomic_step().unwrap_or(Moment::PAST));
+        let after = after.and(self.journal.atomic_step().unwrap_or(CommitPoint::PAST));
         if delivery.subscription_ids.is_some() && self.sessions[key].gets_copies() {
             return self.send_copies(key, after, delivery);
         }
@@ -376,7 +376,7 @@ impl Dispatcher {
     /// Sends a delivery to a client that gets one copy for each matching subscription, once the writes up to
     /// `after` are on disk.
     #[inline(never)]
-    fn send_copies(&mut self, key: SessionKey, after: Moment, mut last: Delivery) {
+    fn send_copies(&mut self, key: SessionKey, after: CommitPoint, mut last: Delivery) {
         for copy in self.sessions[key].further_copies(&mut last) {
             self.send_ordered(key, after, ClientEvent::Deliver(copy));
         }

@@ -6,7 +6,7 @@ use tidegate_model::{Mono, Now, QueueKey, Seq, SessionKey};
 
 use crate::dispatch::classes::is_memory;
 use crate::dispatch::{Dispatcher, Timer};
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 use crate::queue::window::Entry;
 use crate::queue::{Discard, Owner};
 use crate::session::Outgoing;
@@ -111,7 +111,10 @@ impl Dispatcher {
         let queue = self.queues.reference(key);
         let message = &held.message.clone();
         let options = held.options.clone();
-        self.send(session, Outgoing { queue, seq, message, options, held: Some(held), after: Moment::PAST });
+        self.send(
+            session,
+            Outgoing { queue, seq, message, options, held: Some(held), after: CommitPoint::PAST },
+        );
     }
 
     /// Removes the message `seq` from its queue and from the store. Returns `false` if it is not delayed.

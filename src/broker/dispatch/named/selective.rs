@@ -5,7 +5,7 @@ use tidegate_model::{ClientEvent, Delivery, DeliveryOptions, GroupKey, Now, Page
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::deliver::qos0_delivery;
-use crate::journal::Moment;
+use crate::journal::CommitPoint;
 use crate::queue::group::Conditions;
 use crate::queue::group::scan::Step;
 use crate::queue::window::Entry;
@@ -33,7 +33,7 @@ impl Dispatcher {
             if self.groups[key].end_browse(at, &self.queues[queue])
                 && let (session, Some(consumer)) = self.groups[key].members()[at].id()
             {
-                self.send_ordered(session, Moment::PAST, ClientEvent::BrowseEnd { consumer });
+                self.send_ordered(session, CommitPoint::PAST, ClientEvent::BrowseEnd { consumer });
             }
         }
         self.request_scan_page(queue);

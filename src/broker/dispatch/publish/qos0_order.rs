@@ -13,7 +13,7 @@ use super::Distributed;
 use super::backpressure::MayWait;
 use super::rejection::Rejection;
 use crate::dispatch::Dispatcher;
-use crate::journal::{Journal, Moment};
+use crate::journal::{CommitPoint, Journal};
 
 /// The most memory for QoS 0 messages that are delayed until their publisher's earlier transaction is on
 /// disk.
@@ -25,12 +25,12 @@ const BEHIND_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct PendingQos0 {
     /// Each client with a committed transaction that is not on disk yet, and the disk write that its latest
     /// one waits for.
-    list: Vec<(SessionKey, Moment)>,
+    list: Vec<(SessionKey, CommitPoint)>,
     /// Whether the transaction being committed has caused a QoS 0 delivery, which its client's later messages
     /// must not overtake.
     delivered: bool,
     /// The disk write that deliveries of the message being published must wait for, if any.
-    sending: Option<Moment>,
+    sending: Option<CommitPoint>,
     /// The memory of the QoS 0 messages that are delayed until the transactions in `list` are on disk.
     bytes: usize,
 }
@@ -38,7 +38,7 @@ pub(crate) struct PendingQos0 {
 impl PendingQos0 {
     /// The disk write that deliveries of the message being published must wait for, if any.
     #[inline]
-    pub(crate) fn leaves_at(&self) -> Option<Moment> {
+    pub(crate) fn leaves_at(&self) -> Option<CommitPoint> {
         self.sending
     }
 
@@ -69,7 +69,7 @@ impl PendingQos0 {
         !self.list.is_empty() && message.qos() == Qos::AtMostOnce
     }
 
-    fn durable_at(&self, key: SessionKey) -> Option<Moment> {
+    fn durable_at(&self, key: SessionKey) -> Option<CommitPoint> {
         self.list.iter().find(|(other, _)| *other == key).map(|(_, at)| *at)
     }
 
@@ -100,7 +100,7 @@ impl Dispatcher {
             && let Some(key) = client
         {
             order.list.retain(|(other, _)| *other != key);
-            order.list.push((key, self.journal.moment()));
+            order.list.push((key, self.journal.commit_point()));
         }
     }
 
@@ -137,7 +137,7 @@ impl Dispatcher {
     /// write `joined`, which put the message into that queue.
     pub(crate) fn deliver_unqueued_after(
         &mut self,
-        joined: Moment,
+        joined: CommitPoint,
         key: SessionKey,
         message: &Message,
         options: DeliveryOptions,
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn messages_behind_a_commit_are_bounded_until_it_is_durable() {
         let key = Sessions::default().next_key();
-        let mut order = PendingQos0 { list: vec![(key, Moment::PAST)], ..PendingQos0::default() };
+        let mut order = PendingQos0 { list: vec![(key, CommitPoint::PAST)], ..PendingQos0::default() };
         let message = Message::new("t", &vec![0; BEHIND_BYTES_MAX / 2], MessageHead::default());
         assert_eq!(order.start_message(key, &message), Ok(()));
         assert!(order.leaves_at().is_some());

@@ -134,7 +134,7 @@ pub(crate) mod fixture {
     use tidegate_model::{BrokerConfig, ConnId, Overflow, QueueLimits, Wall};
 
     use super::*;
-    use crate::journal::Moment;
+    use crate::journal::CommitPoint;
     use crate::pools::Pools;
     use crate::queue::table::Queues;
 
@@ -163,7 +163,7 @@ pub(crate) mod fixture {
             let limits = QueueLimits { overflow, ..QueueLimits::default() };
             let mut queue = Queue::new(Owner::Session(key), self.queues.new_serial(), id, limits);
             if bytes > 0 {
-                queue.append(Inflow::Matched, bytes, Wall(0), Moment::PAST);
+                queue.append(Inflow::Matched, bytes, Wall(0), CommitPoint::PAST);
             }
             let queue = self.queues.insert(queue);
             self.sessions.insert(Session::new(name.into(), queue, id, &self.pools));

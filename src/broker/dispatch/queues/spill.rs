@@ -56,7 +56,7 @@ impl Dispatcher {
             if let Some((_, session, delivery)) = holder {
                 renumbered.push((session, delivery, old, entry.seq));
             }
-            queue.readmit(entry, holder.is_some(), self.journal.moment(), &mut self.budget);
+            queue.readmit(entry, holder.is_some(), self.journal.commit_point(), &mut self.budget);
         }
         renumber(&mut self.sessions, queue_ref, renumbered);
         self.place_queue(key);

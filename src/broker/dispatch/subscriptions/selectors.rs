@@ -39,7 +39,7 @@ impl Dispatcher {
                 }
                 None => self.journal.delete(Space::Broker, key_of(number)),
             }
-            session.delay_subscribe_answer(self.journal.moment());
+            session.delay_subscribe_answer(self.journal.commit_point());
         }
         self.subscription_bytes.add(selector.as_ref().map_or(0, |selector| selector.memory()));
         self.subscription_bytes.release(before);

@@ -254,7 +254,7 @@ mod tests {
     use super::super::consumer::tests::request;
     use super::super::tests::{consumer, group};
     use super::*;
-    use crate::journal::Moment;
+    use crate::journal::CommitPoint;
     use crate::queue::Owner;
     use crate::queue::window::MemoryBudget;
     use crate::session::table::Sessions;
@@ -280,10 +280,10 @@ mod tests {
         let mut queue = Queue::new(Owner::Group(GroupKey::at(0)), 1, Some(QueueId(1)), limits.queue);
         for topic in ["a", "b", "a"] {
             let message = Message::new(topic, b"", MessageHead::default());
-            let seq = queue.append(Inflow::Matched, message.size(), Wall(0), Moment::PAST);
+            let seq = queue.append(Inflow::Matched, message.size(), Wall(0), CommitPoint::PAST);
             queue.keep(seq, message, DeliveryOptions::default(), &mut budget);
         }
-        let stored = queue.append(Inflow::Matched, 1, Wall(0), Moment::PAST);
+        let stored = queue.append(Inflow::Matched, 1, Wall(0), CommitPoint::PAST);
         let mut sessions = Sessions::default();
         sessions.insert(Session::for_test("worker"));
         let conditions = Conditions::new(&sessions, &budget, &calendar, &limits);

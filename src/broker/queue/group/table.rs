@@ -15,7 +15,7 @@ use tidegate_model::{BrokerConfig, GroupKey, Qos, QueueId, QueueKey, Seq, Sessio
 use super::named::AUTO_DELETE_KEY;
 use super::unused::{HoldCount, QueueHolds, UseOrder};
 use super::{Group, Member};
-use crate::journal::{Journal, Moment};
+use crate::journal::{CommitPoint, Journal};
 use crate::queue::Queue;
 use crate::queue::table::Queues;
 use crate::router::{Router, Sink};
@@ -31,7 +31,7 @@ pub(crate) struct Groups {
     /// The memory of the groups in `by_name`.
     charge: Charge,
     /// When the newest named queue is durable.
-    named_at: Moment,
+    named_at: CommitPoint,
     /// `auto-delete` queues whose last consumer has gone. One stays here while a session or a prepared
     /// transaction holds a message of it.
     unused: BTreeSet<GroupKey>,
@@ -60,7 +60,7 @@ impl Groups {
             by_name: HashMap::new(),
             named_count: 0,
             charge: pool.charge(),
-            named_at: Moment::PAST,
+            named_at: CommitPoint::PAST,
             unused: BTreeSet::new(),
             use_order: UseOrder::default(),
             holds_on_all: HoldCount::default(),
@@ -85,7 +85,7 @@ impl Groups {
         journal: &mut Journal,
     ) -> GroupKey {
         group.put_named_row(journal);
-        self.named_at = journal.moment();
+        self.named_at = journal.commit_point();
         let key = self.insert(group, router);
         self.note_use(key);
         key
@@ -255,7 +255,7 @@ impl Groups {
     }
 
     /// When the newest named queue is durable.
-    pub(crate) fn named_at(&self) -> Moment {
+    pub(crate) fn named_at(&self) -> CommitPoint {
         self.named_at
     }
 

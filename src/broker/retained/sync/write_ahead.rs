@@ -16,7 +16,7 @@ use tidegate_model::storage::Space;
 use tidegate_model::{Message, Mono};
 
 use super::{Context, RetainedSync, rows};
-use crate::journal::{Journal, Moment};
+use crate::journal::{CommitPoint, Journal};
 use crate::session::Session;
 
 /// The row that makes a restart resend all retained values is removed after this long without a change that
@@ -30,7 +30,7 @@ const DEFERRED_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct WriteAhead {
     /// The disk write that must be complete before a message with RETAIN may leave for a bridge.
-    leaves_at: Moment,
+    leaves_at: CommitPoint,
     /// When the row that makes a restart resend all retained values is to be removed. `None`: this process
     /// has no such row in the store.
     marked_until: Option<Mono>,
@@ -39,16 +39,16 @@ pub(super) struct WriteAhead {
     pub(super) was_interrupted: bool,
     /// The bytes of the QoS 0 messages for bridges that wait for a disk write, and the write after which all
     /// of them have left.
-    deferred: (usize, Moment),
+    deferred: (usize, CommitPoint),
 }
 
 impl Default for WriteAhead {
     fn default() -> Self {
         Self {
-            leaves_at: Moment::PAST,
+            leaves_at: CommitPoint::PAST,
             marked_until: None,
             was_interrupted: false,
-            deferred: (0, Moment::PAST),
+            deferred: (0, CommitPoint::PAST),
         }
     }
 }
@@ -56,8 +56,8 @@ impl Default for WriteAhead {
 /// What becomes of a QoS 0 message that may have to wait for a commit.
 #[derive(Debug)]
 pub(crate) enum Deferral {
-    /// The message leaves when this moment is durable, behind the session's earlier deliveries.
-    Until(Moment),
+    /// The message leaves when this commit point is durable, behind the session's earlier deliveries.
+    Until(CommitPoint),
     /// The QoS 0 message is dropped, because too many already wait for a disk write.
     Dropped,
 }
@@ -88,8 +88,8 @@ impl RetainedSync {
     /// The disk write that a message with RETAIN must wait for before it leaves for the session. Only bridges
     /// wait, so that no central broker gets a value that a crash could lose here unnoticed.
     #[inline]
-    pub(crate) fn leaves_at(&self, session: &Session) -> Moment {
-        if session.kind().is_bridge() { self.write_ahead.leaves_at } else { Moment::PAST }
+    pub(crate) fn leaves_at(&self, session: &Session) -> CommitPoint {
+        if session.kind().is_bridge() { self.write_ahead.leaves_at } else { CommitPoint::PAST }
     }
 
     /// Whether a QoS 0 message for a bridge has to wait for a commit, or behind a delivery that does. `None`:

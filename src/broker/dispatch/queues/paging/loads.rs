@@ -147,13 +147,13 @@ mod tests {
     use tidegate_model::{QueueId, SessionKey, Wall};
 
     use super::*;
-    use crate::journal::Moment;
+    use crate::journal::CommitPoint;
     use crate::queue::Owner;
 
     fn spilled(serial: u32) -> Queue {
         let owner = Owner::Session(SessionKey::at(0));
         let mut queue = Queue::new(owner, serial, Some(QueueId(serial)), BrokerConfig::default().queue);
-        queue.append(Inflow::Matched, 10, Wall(0), Moment::PAST);
+        queue.append(Inflow::Matched, 10, Wall(0), CommitPoint::PAST);
         queue
     }
 

@@ -4,18 +4,18 @@ use tidegate_model::storage::BatchId;
 
 /// A point in the order of commits, not a time. Only the journal can tell whether it is durable yet.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment(pub(super) BatchId);
+pub struct CommitPoint(pub(super) BatchId);
 
-impl Moment {
-    /// A moment that is always durable: there is nothing to wait for.
+impl CommitPoint {
+    /// A commit point that is always durable: there is nothing to wait for.
     pub(crate) const PAST: Self = Self(BatchId(0));
 
-    /// Whether both moments belong to the same batch.
+    /// Whether both commit points belong to the same batch.
     pub fn is_same(self, other: Self) -> bool {
         self.0 == other.0
     }
 
-    /// The later of the two moments.
+    /// The later of the two commit points.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self(self.0.max(other.0))
