@@ -129,6 +129,6 @@ pub(super) fn refuse_subscribers(name: &str, groups: &Groups) -> Result<(), Oper
 
 /// Fails if the queue's next messages are in an unavailable backlog file.
 pub(super) fn check_readable(key: QueueKey, queues: &Queues) -> Result<(), OperateError> {
-    let is_unavailable = queues[key].load() == Load::Unavailable && queues[key].window_len() == 0;
+    let is_unavailable = queues[key].load() == Load::Unavailable && queues[key].cache_len() == 0;
     if is_unavailable { Err(OperateError::Unavailable) } else { Ok(()) }
 }

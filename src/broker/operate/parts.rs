@@ -12,7 +12,7 @@ use tidegate_model::{Mono, Now, Page, PageRequest, QueueId, QueueKey, Seq, Share
 
 use super::{Condition, OPERATE_BYTES_MAX};
 use crate::dispatch::Dispatcher;
-use crate::queue::window::Entry;
+use crate::queue::cache::Entry;
 use crate::queue::{Owner, Queue, QueueRef};
 
 /// The most messages of one part.

@@ -1,9 +1,9 @@
-//! Loads a spilled queue's messages from the store into its window, one page at a time.
+//! Loads a spilled queue's messages from the store into its cache, one page at a time.
 
 use tidegate_model::memory::ids_bytes;
 use tidegate_model::{Page, Seq};
 
-use super::window::{Entry, MemoryBudget, added_memory};
+use super::cache::{Entry, MemoryBudget, added_memory};
 use super::{Load, Queue};
 
 impl Queue {
@@ -67,7 +67,7 @@ impl Queue {
         }
     }
 
-    /// Appends the entries of `page` to the window, unless the cursor has moved since the request. Returns
+    /// Appends the entries of `page` to the cache, unless the cursor has moved since the request. Returns
     /// `false` if the page was not requested.
     pub(crate) fn ingest(&mut self, page: Page, budget: &mut MemoryBudget) -> bool {
         let Load::Asked { from, reserved, stale, .. } = self.load else { return false };
@@ -97,7 +97,7 @@ impl Queue {
             if self.is_taken(entry.seq) {
                 continue;
             }
-            self.window.push_back(entry, budget, false);
+            self.cache.push_back(entry, budget, false);
         }
         self.loaded_to = next;
         self.end_page_request();
@@ -130,7 +130,7 @@ mod tests {
         let page =
             Page { queue: found.queue, from, is_browse: false, entries, next: 6, is_unavailable: false };
         assert!(queue.ingest(page, &mut budget));
-        assert_eq!((queue.window_len(), budget.used()), (3, 3 * one));
+        assert_eq!((queue.cache_len(), budget.used()), (3, 3 * one));
         assert_eq!(queue.asked(0), 4);
     }
 }

@@ -6,7 +6,7 @@
 use tidegate_model::{DeliveryOptions, Wall};
 
 use super::Queue;
-use super::window::Entry;
+use super::cache::Entry;
 
 /// Whether a bridge's delivery with these `options` is the copy of a retained message. A bridge subscribes
 /// without identifiers, so any that is here is the broker's own mark.
@@ -26,12 +26,12 @@ impl Queue {
     pub fn waiting_since(&self) -> Option<Wall> {
         // An operator may have taken the messages straight from the store, which leaves it spilled.
         let has_spilled = self.messages > 0 && self.is_spilled() && self.spilled_since > Wall(0);
-        self.window_since().or(has_spilled.then_some(self.spilled_since))
+        self.cache_since().or(has_spilled.then_some(self.spilled_since))
     }
 
-    /// When the oldest message in the window was published.
-    pub(super) fn window_since(&self) -> Option<Wall> {
-        let oldest = self.window.iter().find(|entry| !self.is_copy_for_bridge(entry))?;
+    /// When the oldest message in the cache was published.
+    pub(super) fn cache_since(&self) -> Option<Wall> {
+        let oldest = self.cache.iter().find(|entry| !self.is_copy_for_bridge(entry))?;
         Some(oldest.message.published())
     }
 

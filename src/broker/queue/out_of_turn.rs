@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use tidegate_model::Seq;
 
-use super::window::{Entry, MemoryBudget};
+use super::cache::{Entry, MemoryBudget};
 use super::{Discard, Load, Queue};
 
 /// The sequence numbers to ignore in a loaded page, because their messages were handed out of turn.
@@ -18,7 +18,7 @@ pub(super) struct OutOfTurn {
     taken: BTreeSet<Seq>,
     /// The messages of `taken` that were settled since the pending page was requested.
     settled: BTreeSet<Seq>,
-    /// Whether the pending page is only scanned, and does not join the window.
+    /// Whether the pending page is only scanned, and does not join the cache.
     probing: bool,
     /// Whether the store filters the pending page by the scanners' selectors.
     filtered: bool,
@@ -27,28 +27,28 @@ pub(super) struct OutOfTurn {
 impl Queue {
     /// The first waiting message in memory from `seq` on.
     pub(crate) fn next_waiting(&self, seq: Seq) -> Option<&Entry> {
-        self.window.from(seq)
+        self.cache.from(seq)
     }
 
     /// Hands out the waiting message `seq`, whatever waits before it.
     pub(crate) fn hand_out_of_turn(&mut self, seq: Seq, budget: &mut MemoryBudget) -> Option<Entry> {
-        if self.window.front().is_some_and(|front| front.seq == seq) {
+        if self.cache.front().is_some_and(|front| front.seq == seq) {
             return self.hand_out(budget);
         }
         let volatile = self.is_volatile();
-        let entry = self.window.take(seq, budget, volatile)?;
+        let entry = self.cache.take(seq, budget, volatile)?;
         self.hold_out_of_turn(seq);
         Some(entry)
     }
 
-    /// Counts the message `seq` as in flight out of turn. It must be stored, and not in the window.
+    /// Counts the message `seq` as in flight out of turn. It must be stored, and not in the cache.
     pub(crate) fn hold_out_of_turn(&mut self, seq: Seq) {
         assert!(!self.is_volatile() && seq < self.tail, "only what is in the store");
         assert!(self.out_of_turn.get_or_insert_default().taken.insert(seq), "a message is taken once");
         self.unsettled += 1;
     }
 
-    /// Marks a message in flight as out of turn, so that the window can be loaded again without duplicating
+    /// Marks a message in flight as out of turn, so that the cache can be loaded again without duplicating
     /// it.
     pub(crate) fn keep_out_of_turn(&mut self, seq: Seq) {
         self.out_of_turn.get_or_insert_default().taken.insert(seq);
@@ -84,11 +84,11 @@ impl Queue {
     /// Whether the message `seq` waits to be handed out, in memory or only in the store. The result is
     /// meaningless for a settled message.
     pub fn waits(&self, seq: Seq) -> bool {
-        let is_in_window = self.window.from(seq).is_some_and(|entry| entry.seq == seq);
-        is_in_window || ((self.loaded_to..self.tail).contains(&seq) && !self.is_taken(seq))
+        let is_in_cache = self.cache.from(seq).is_some_and(|entry| entry.seq == seq);
+        is_in_cache || ((self.loaded_to..self.tail).contains(&seq) && !self.is_taken(seq))
     }
 
-    /// Discards the message `seq`, which waits beyond the window. Returns `false` if it does not wait there.
+    /// Discards the message `seq`, which waits beyond the cache. Returns `false` if it does not wait there.
     pub(crate) fn discard_beyond(
         &mut self,
         seq: Seq,
@@ -126,14 +126,14 @@ impl Queue {
         }
     }
 
-    /// Whether the pending page is only scanned, and does not join the window.
+    /// Whether the pending page is only scanned, and does not join the cache.
     pub(crate) fn is_probing(&self) -> bool {
         self.out_of_turn.as_ref().is_some_and(|out_of_turn| out_of_turn.probing)
     }
 
     /// Records the request of a page to scan, which starts at `from` and has `reserved` bytes of the budget.
     pub(crate) fn probed_from(&mut self, from: Seq, reserved: usize, filtered: bool) {
-        assert!(self.load == Load::Idle && from >= self.loaded_to && from < self.tail, "beyond the window");
+        assert!(self.load == Load::Idle && from >= self.loaded_to && from < self.tail, "beyond the cache");
         self.load = Load::Asked { from, until: self.tail, reserved, stale: false };
         let out_of_turn = self.out_of_turn.get_or_insert_default();
         out_of_turn.probing = true;
@@ -159,7 +159,7 @@ impl Queue {
         }
         self.load = Load::Idle;
         budget.unreserve(reserved);
-        // The window may have moved back meanwhile, never on.
+        // The cache may have moved back meanwhile, never on.
         let fresh = page.entries.into_iter().filter(|entry| !self.is_taken(entry.seq));
         let entries =
             fresh.map(|entry| Entry { seq: entry.seq, message: entry.message, options: entry.options });

@@ -2,8 +2,8 @@
 
 use tidegate_model::{QueueId, Seq};
 
+use super::cache::{Entry, MemoryBudget};
 use super::flow_control::ConsumerState;
-use super::window::{Entry, MemoryBudget};
 use super::{Load, Queue};
 use crate::journal::CommitPoint;
 
@@ -22,7 +22,7 @@ impl Queue {
     ) -> Vec<Entry> {
         assert!(self.is_volatile(), "a queue becomes durable once");
         let mut all = held;
-        while let Some(entry) = self.window.remove(0, budget, true) {
+        while let Some(entry) = self.cache.remove(0, budget, true) {
             all.push(entry);
         }
         all.sort_by_key(|entry| entry.seq);
@@ -49,10 +49,10 @@ impl Queue {
         if !self.scratch || self.load != Load::Idle || (self.messages > 0 && !self.fits_in_memory(budget)) {
             return None;
         }
-        budget.become_volatile(&self.window);
+        budget.become_volatile(&self.cache);
         self.scratch = false;
         self.loaded_to = self.tail;
-        if self.window.len() == 0 {
+        if self.cache.len() == 0 {
             self.handed_to = self.tail;
         }
         self.marks.forget_batch();
@@ -63,17 +63,17 @@ impl Queue {
         self.flow.state == ConsumerState::KeepsUp
             && !self.is_spilled()
             && self.out_of_turn.is_none()
-            && self.window.memory() <= budget.free(true)
+            && self.cache.memory() <= budget.free(true)
     }
 
-    /// Puts a renumbered message back after [`spill_to_disk`](Self::spill_to_disk): into the window, unless
+    /// Puts a renumbered message back after [`spill_to_disk`](Self::spill_to_disk): into the cache, unless
     /// it is `held` by a consumer.
     pub(crate) fn readmit(&mut self, entry: Entry, held: bool, at: CommitPoint, budget: &mut MemoryBudget) {
         self.marks.enqueue(entry.seq, at);
         if held {
             self.handed_to = self.handed_to.max(entry.seq + 1);
         } else {
-            self.window.push_back(entry, budget, false);
+            self.cache.push_back(entry, budget, false);
         }
     }
 }

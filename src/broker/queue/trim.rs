@@ -1,4 +1,4 @@
-//! Cutting a window down when memory is short. What leaves it is loaded again when it is needed.
+//! Cutting a cache down when memory is short. What leaves it is loaded again when it is needed.
 //!
 //! A page brings everything that is unsettled. So the cursor moves back behind a message in flight only if
 //! that is remembered as [taken out of turn](super::out_of_turn).
@@ -6,17 +6,17 @@
 use tidegate_model::Seq;
 
 use super::Queue;
-use super::window::MemoryBudget;
+use super::cache::MemoryBudget;
 
 impl Queue {
-    /// Drops entries from the window's end until it holds at most `memory_max` bytes. Entries below something
+    /// Drops entries from the cache's end until it holds at most `memory_max` bytes. Entries below something
     /// that is handed out stay.
     pub fn trim(&mut self, memory_max: usize, budget: &mut MemoryBudget) {
         let floor = if self.unsettled == 0 && self.postponed.is_none() { 0 } else { self.handed_to };
         self.trim_from(floor, memory_max, budget);
     }
 
-    /// Empties the window, with the messages that consumers have returned. It does nothing until each message
+    /// Empties the cache, with the messages that consumers have returned. It does nothing until each message
     /// in flight was [kept out of turn](Self::keep_out_of_turn).
     pub(crate) fn trim_returned(&mut self, budget: &mut MemoryBudget) {
         if self.postponed.is_none() && self.taken_count() >= self.unsettled as usize {
@@ -27,13 +27,13 @@ impl Queue {
     /// Counts all messages of a volatile queue as memory that trimming cannot free.
     pub(crate) fn count_as_volatile(&self, budget: &mut MemoryBudget) {
         if self.is_volatile() {
-            budget.count_as_volatile(&self.window);
+            budget.count_as_volatile(&self.cache);
         }
     }
 
-    /// The number of the last message in the window.
-    pub(crate) fn last_in_window(&self) -> Option<Seq> {
-        self.window.back().map(|entry| entry.seq)
+    /// The number of the last message in the cache.
+    pub(crate) fn last_in_cache(&self) -> Option<Seq> {
+        self.cache.back().map(|entry| entry.seq)
     }
 
     fn trim_from(&mut self, floor: Seq, memory_max: usize, budget: &mut MemoryBudget) {
@@ -41,14 +41,13 @@ impl Queue {
             return;
         }
         let mut to = self.loaded_to;
-        while self.window.memory() > memory_max && self.window.back().is_some_and(|entry| entry.seq >= floor)
-        {
-            let Some(entry) = self.window.pop_back(budget, false) else { break };
+        while self.cache.memory() > memory_max && self.cache.back().is_some_and(|entry| entry.seq >= floor) {
+            let Some(entry) = self.cache.pop_back(budget, false) else { break };
             to = entry.seq;
             self.date_spilled_by(&entry);
         }
         if to < self.loaded_to {
-            self.window.shrink();
+            self.cache.shrink();
             self.move_back(to);
             self.handed_to = self.handed_to.min(to);
         }

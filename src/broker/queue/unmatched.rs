@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tidegate_model::{Seq, Wall, topic};
 
 use super::Queue;
-use super::window::{Entry, MemoryBudget};
+use super::cache::{Entry, MemoryBudget};
 
 /// The local filters of a bridge's `out` rules.
 pub(crate) type OutFilters = Arc<[Box<str>]>;
@@ -44,7 +44,7 @@ impl Queue {
         self.unmatched = filters
             .map(|filters| Box::new(Unmatched { filters, range, counted_to: 1, messages: 0, skipped_to: 0 }));
         if self.is_volatile() {
-            let messages = self.window.iter().filter(|entry| self.is_unmatched(entry)).count();
+            let messages = self.cache.iter().filter(|entry| self.is_unmatched(entry)).count();
             self.count_unmatched(messages as u64, self.tail);
         }
     }
@@ -114,23 +114,22 @@ impl Queue {
     /// The first waiting message of a volatile queue that is not unmatched.
     pub(crate) fn next_matched(&self) -> Option<&Entry> {
         let Some(unmatched) = &self.unmatched else { return self.front() };
-        let next = |entry: &&Entry| self.window.from(entry.seq + 1);
-        std::iter::successors(self.window.from(unmatched.skipped_to), next)
-            .find(|entry| !unmatched.has(entry))
+        let next = |entry: &&Entry| self.cache.from(entry.seq + 1);
+        std::iter::successors(self.cache.from(unmatched.skipped_to), next).find(|entry| !unmatched.has(entry))
     }
 
     /// As [`waiting_since`](Self::waiting_since), for the matched messages in memory.
     pub(crate) fn matched_since(&self) -> Option<Wall> {
         let is_unmatched =
             |entry: &Entry| self.unmatched.as_ref().is_some_and(|unmatched| unmatched.has(entry));
-        let mut entries = std::iter::successors(self.next_matched(), |entry| self.window.from(entry.seq + 1));
+        let mut entries = std::iter::successors(self.next_matched(), |entry| self.cache.from(entry.seq + 1));
         let oldest = entries.find(|entry| !is_unmatched(entry) && !self.is_copy_for_bridge(entry))?;
         Some(oldest.message.published())
     }
 
     /// Hands out the [`next_matched`](Self::next_matched) message of a queue in memory.
     pub(crate) fn hand_out_matched(&mut self, budget: &mut MemoryBudget) -> Option<Entry> {
-        let entry = self.window.take(self.next_matched()?.seq, budget, true)?;
+        let entry = self.cache.take(self.next_matched()?.seq, budget, true)?;
         self.handed_to = self.handed_to.max(entry.seq + 1);
         self.unsettled += 1;
         self.skip_unmatched_to(entry.seq);

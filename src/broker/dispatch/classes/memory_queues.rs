@@ -12,8 +12,8 @@ use tidegate_model::{
 
 use super::Treatment;
 use crate::dispatch::Dispatcher;
+use crate::queue::cache::{Entry, added_memory};
 use crate::queue::group::{Group, Member};
-use crate::queue::window::{Entry, added_memory};
 use crate::queue::{Discard, Owner, Queue};
 use crate::router::{Route, Sink};
 use crate::session::Outgoing;
@@ -159,12 +159,12 @@ impl Dispatcher {
     /// for topics with the durability `memory`. Returns `false` otherwise.
     pub(crate) fn reclaim_in_memory(&mut self) -> bool {
         let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
-        let largest = volatile.map(|(key, queue)| (queue.window_memory(), key)).max();
+        let largest = volatile.map(|(key, queue)| (queue.cache_memory(), key)).max();
         let Some((memory, key)) = largest else { return false };
         if memory == 0 || !self.owners().is_in_memory(&self.queues[key]) {
             return false;
         }
-        while self.queues[key].window_memory() > memory / 4 * 3 {
+        while self.queues[key].cache_memory() > memory / 4 * 3 {
             if !self.drop_oldest(key, DropCause::MemoryFull) {
                 break;
             }

@@ -15,8 +15,8 @@ use super::named::dead_letters::{DeadLetter, Reason};
 use super::queues::owners::Owners;
 use super::queues::paging::reclaim::drop_from_largest;
 use crate::journal::CommitPoint;
+use crate::queue::cache::{Entry, added_memory, entry_memory};
 use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
-use crate::queue::window::{Entry, added_memory, entry_memory};
 use crate::queue::{Discard, QueueRef};
 use crate::session::Outgoing;
 use crate::session::inflight::Held;
@@ -110,7 +110,7 @@ impl Dispatcher {
             queue.joins(seq, step);
         }
 
-        let is_next = queue.window_len() == 0 && queue.spilled_below(seq) == 0 && seq < session.held_from();
+        let is_next = queue.cache_len() == 0 && queue.spilled_below(seq) == 0 && seq < session.held_from();
         if is_next
             && session.takes(message.size(), self.limits.inflight_bytes_max)
             && session.takes_copies(&options)
@@ -159,10 +159,10 @@ impl Dispatcher {
             // The store has the message. A copy in memory helps only if no older message must be read from
             // disk first.
             let is_next = online && queue.spilled_below(seq) == 0;
-            let window_memory = queue.window_memory() + entry_memory(message);
+            let cache_memory = queue.cache_memory() + entry_memory(message);
             let stays_in_memory = is_next
                 && self.budget.has_room(added_memory(message))
-                && window_memory <= self.flow.window_max(&self.queues[key], self.owners());
+                && cache_memory <= self.flow.cache_max(&self.queues[key], self.owners());
             if !stays_in_memory {
                 return;
             }
@@ -182,7 +182,7 @@ impl Dispatcher {
             (self.budget.bytes_max() / VOLATILE_SHARE).max(self.limits.queue_window_bytes_max as usize);
         let queue = &self.queues[key];
         // A single message may be larger than the share.
-        let has_outgrown = queue.window_len() > 0 && queue.window_memory() + entry_memory(message) > share;
+        let has_outgrown = queue.cache_len() > 0 && queue.cache_memory() + entry_memory(message) > share;
         has_outgrown || !self.budget.has_volatile_room(added_memory(message))
     }
 
@@ -226,7 +226,7 @@ impl Dispatcher {
     /// Drops a waiting message that was never sent: the one numbered `only`, or without `only` the oldest,
     /// which may be a delayed one. If none is in memory, requests more from the store and returns `false`.
     pub(super) fn drop_waiting(&mut self, key: QueueKey, only: Option<Seq>, cause: DropCause) -> bool {
-        // A delayed message is not in the window, so its loss would make no room there.
+        // A delayed message is not in the cache, so its loss would make no room there.
         if only.is_none()
             && cause != DropCause::MemoryFull
             && let Some((seq, _)) = self.delayed_in_turn(key, 0)

@@ -7,7 +7,7 @@ use tidegate_model::{Mono, Now, QueueKey, Seq, SessionKey};
 use crate::dispatch::classes::is_memory;
 use crate::dispatch::{Dispatcher, Timer};
 use crate::journal::CommitPoint;
-use crate::queue::window::Entry;
+use crate::queue::cache::Entry;
 use crate::queue::{Discard, Owner};
 use crate::session::Outgoing;
 use crate::session::inflight::Held;
@@ -37,7 +37,7 @@ impl Dispatcher {
     /// Delays a job that a consumer has returned to the named queue `key`.
     pub(in crate::dispatch) fn delay_job(&mut self, key: QueueKey, seq: Seq, held: Box<Held>, until: Mono) {
         if self.delays.has_room(key, &held, &self.budget) {
-            // The window may be evicted and read again meanwhile.
+            // The cache may be evicted and read again meanwhile.
             self.queues[key].keep_out_of_turn(seq);
             self.delays.insert(key, seq, held, until, &mut self.timers, &mut self.budget);
         } else {

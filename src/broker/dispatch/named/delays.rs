@@ -24,7 +24,7 @@ use std::time::Duration;
 use tidegate_model::{Mono, QueueDef, QueueKey, Seq};
 
 use crate::dispatch::timers::{Timer, Timers};
-use crate::queue::window::MemoryBudget;
+use crate::queue::cache::MemoryBudget;
 use crate::session::inflight::Held;
 
 /// A delay doubles up to this time.

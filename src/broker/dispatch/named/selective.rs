@@ -6,9 +6,9 @@ use tidegate_model::{ClientEvent, Delivery, DeliveryOptions, GroupKey, Now, Page
 use crate::dispatch::Dispatcher;
 use crate::dispatch::deliver::qos0_delivery;
 use crate::journal::CommitPoint;
+use crate::queue::cache::Entry;
 use crate::queue::group::Conditions;
 use crate::queue::group::scan::Step;
-use crate::queue::window::Entry;
 
 impl Dispatcher {
     /// Delivers a named queue's messages in memory to its scanners: browsers, which only read, and consumers
@@ -21,7 +21,7 @@ impl Dispatcher {
             loop {
                 let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
                     .with_pause(self.delays.holds_back(queue));
-                let found = self.groups[key].scan_window(at, &self.queues[queue], conditions, now.wall);
+                let found = self.groups[key].scan_cache(at, &self.queues[queue], conditions, now.wall);
                 let Some(entry) = found else { break };
                 if !self.groups[key].members()[at].browses() {
                     self.queues[queue].hand_out_of_turn(entry.seq, &mut self.budget);

@@ -100,6 +100,6 @@ impl Dispatcher {
     /// Whether the group has a backlog on disk, of which a page is in memory or on its way there.
     fn is_being_read(&self, group: GroupKey) -> bool {
         let queue = &self.queues[self.groups[group].queue()];
-        queue.is_spilled() && (queue.window_len() > 0 || matches!(queue.load(), Load::Asked { .. }))
+        queue.is_spilled() && (queue.cache_len() > 0 || matches!(queue.load(), Load::Asked { .. }))
     }
 }

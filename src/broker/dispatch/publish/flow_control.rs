@@ -19,9 +19,9 @@ use hashbrown::HashMap;
 use tidegate_model::{BrokerConfig, Message, Mono, QueueKey, SessionKey};
 
 use crate::dispatch::queues::owners::Owners;
+use crate::queue::cache::{MemoryBudget, entry_memory};
 use crate::queue::flow_control::{ConsumerState, FlowCheck, Wait};
 use crate::queue::table::Queues;
-use crate::queue::window::{MemoryBudget, entry_memory};
 use crate::queue::{Queue, QueueRef};
 
 /// A queue's publishers are paused when the queue uses more than the free memory divided by this number.
@@ -46,7 +46,7 @@ const FED_MICROS: u64 = 1_000_000;
 const DISK_BOUND_BYTES: u64 = 2 << 20;
 /// Publishers are paused for a consumer that disk reads slow down, at the latest when it has acknowledged
 /// this many times `queue_window_bytes_max`. See also [`DISK_BOUND_BYTES`].
-const DISK_BOUND_WINDOWS: u64 = 8;
+const DISK_BOUND_CACHES: u64 = 8;
 
 /// Pauses publishers while a connected consumer catches up, so that its queue need not go to disk.
 #[derive(Debug, Default)]
@@ -58,9 +58,9 @@ pub(crate) struct FlowControl {
     publishers: HashMap<SessionKey, Publisher>,
     check_at: Option<Mono>,
     changes: u64,
-    window_bytes_max: usize,
-    /// Whether `window_bytes_max` is configured, and not the default.
-    window_is_set: bool,
+    cache_bytes_max: usize,
+    /// Whether `cache_bytes_max` is configured, and not the default.
+    cache_is_set: bool,
     inflight_bytes_max: u32,
 }
 
@@ -92,8 +92,8 @@ impl Publisher {
 impl FlowControl {
     pub(crate) fn new(limits: &BrokerConfig) -> Self {
         Self {
-            window_bytes_max: limits.queue_window_bytes_max as usize,
-            window_is_set: limits.queue_window_is_set(),
+            cache_bytes_max: limits.queue_window_bytes_max as usize,
+            cache_is_set: limits.queue_window_is_set(),
             inflight_bytes_max: limits.inflight_bytes_max,
             ..Self::default()
         }
@@ -141,7 +141,7 @@ impl FlowControl {
             // One large message can send the queue of a healthy consumer to disk before it is awaited.
             ConsumerState::KeepsUp => {
                 queue.is_volatile()
-                    && (queue.window_len() > 0 || !owners.takes(queue, size, self.inflight_bytes_max))
+                    && (queue.cache_len() > 0 || !owners.takes(queue, size, self.inflight_bytes_max))
                     && would_spill()
             }
         };
@@ -202,10 +202,10 @@ impl FlowControl {
     /// The most bytes that a stored queue may keep in memory. A client that keeps up has no bound of its own,
     /// unless one is configured.
     #[inline]
-    pub(crate) fn window_max(&self, queue: &Queue, owners: Owners<'_>) -> usize {
+    pub(crate) fn cache_max(&self, queue: &Queue, owners: Owners<'_>) -> usize {
         let is_unbounded =
-            queue.flow.state == ConsumerState::KeepsUp && !self.window_is_set && owners.has_client(queue);
-        if is_unbounded { usize::MAX } else { self.window_bytes_max }
+            queue.flow.state == ConsumerState::KeepsUp && !self.cache_is_set && owners.has_client(queue);
+        if is_unbounded { usize::MAX } else { self.cache_bytes_max }
     }
 
     /// Makes the queue's publishers wait if a new message has brought it beyond its share of memory.
@@ -218,7 +218,7 @@ impl FlowControl {
         owners: Owners<'_>,
     ) {
         if queue.flow.state == ConsumerState::KeepsUp
-            && queue.window_memory() > self.memory_share(queue, budget)
+            && queue.cache_memory() > self.memory_share(queue, budget)
             && owners.has_client(queue)
         {
             self.await_queue(key, queue);
@@ -244,7 +244,7 @@ impl FlowControl {
         now: Mono,
     ) {
         let has_little_left =
-            queue.window_len() == 0 || queue.window_memory() <= self.memory_share(queue, budget) / 2;
+            queue.cache_len() == 0 || queue.cache_memory() <= self.memory_share(queue, budget) / 2;
         queue.flow.note_settled(queue.settled_bytes(), has_little_left, now);
         if queue.is_spilled() && queue.flow.state != ConsumerState::Awaited {
             self.await_if_disk_bound(key, queue, owners, now);
@@ -305,7 +305,7 @@ impl FlowControl {
         }
         // A publisher waits behind what is in flight: a large message, say, or those of another queue. Only
         // its consumer can change that.
-        let is_all_in_flight = queue.window_len() == 0 && queue.flow.clocks().asked;
+        let is_all_in_flight = queue.cache_len() == 0 && queue.flow.clocks().asked;
         if !owners.has_client(queue) {
             self.end_wait(queue);
             queue.flow.caught_up();
@@ -318,10 +318,10 @@ impl FlowControl {
     /// that the consumer is soon served from memory again.
     #[inline(never)]
     fn await_if_disk_bound(&mut self, key: QueueKey, queue: &mut Queue, owners: Owners<'_>, now: Mono) {
-        let is_waiting_for_disk = queue.window_len() == 0 && owners.takes(queue, 0, self.inflight_bytes_max);
+        let is_waiting_for_disk = queue.cache_len() == 0 && owners.takes(queue, 0, self.inflight_bytes_max);
         let settled = queue.settled_bytes();
-        // With small windows the disk serves less at a time.
-        let enough = DISK_BOUND_BYTES.min(self.window_bytes_max as u64 * DISK_BOUND_WINDOWS);
+        // With small caches the disk serves less at a time.
+        let enough = DISK_BOUND_BYTES.min(self.cache_bytes_max as u64 * DISK_BOUND_CACHES);
         if queue.flow.clocks().disk_bound_bytes(settled, is_waiting_for_disk) >= enough
             && queue.flow.is_backoff_over(now)
             && owners.has_client(queue)
@@ -336,7 +336,7 @@ impl FlowControl {
     fn release_if_caught_up(&mut self, queue: &mut Queue, budget: &MemoryBudget, now: Mono) {
         let lags = queue.flow.state == ConsumerState::Lags;
         let part = if lags { CAUGHT_UP_PART } else { 2 };
-        let is_behind = queue.is_spilled() || queue.window_memory() > self.memory_share(queue, budget) / part;
+        let is_behind = queue.is_spilled() || queue.cache_memory() > self.memory_share(queue, budget) / part;
         // A stalled consumer's queue can be short, because most of it is in flight.
         let has_recovered = queue.flow.is_backoff_over(now) && !queue.flow.is_stalled(now);
         if !is_behind && (!lags || has_recovered) {
@@ -350,7 +350,7 @@ impl FlowControl {
     fn memory_share(&self, queue: &Queue, budget: &MemoryBudget) -> usize {
         let share = budget.free(!queue.is_lasting()) / MEMORY_SHARE_PART;
         // With a configured bound for each queue, publishers wait before it is reached.
-        if self.window_is_set { share.min(self.window_bytes_max / 2) } else { share }
+        if self.cache_is_set { share.min(self.cache_bytes_max / 2) } else { share }
     }
 
     /// Pauses the queue's publishers, and lists the queue for the periodic check of its consumer's progress.

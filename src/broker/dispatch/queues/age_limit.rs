@@ -18,8 +18,8 @@ use tidegate_model::{DeliveryOptions, Message, QueueKey, SessionKey, Wall};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::is_memory;
+use crate::queue::cache::Entry;
 use crate::queue::oldest::is_marked_as_copy;
-use crate::queue::window::Entry;
 use crate::queue::{Owner, Queue};
 use crate::session::Session;
 

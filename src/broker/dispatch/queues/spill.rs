@@ -11,8 +11,8 @@ use tidegate_model::storage::Targets;
 use tidegate_model::{DeliveryId, QueueKey, Seq, SessionKey};
 
 use crate::dispatch::Dispatcher;
+use crate::queue::cache::Entry;
 use crate::queue::table::Queues;
-use crate::queue::window::Entry;
 use crate::queue::{Owner, Queue, QueueRef};
 use crate::session::table::Sessions;
 use crate::session::transaction::Action;

@@ -173,7 +173,7 @@ impl Disk {
         // What lies below was checked: to read it again would push out pages of others, without end.
         queue.is_spilled()
             && queue.spilled_from() >= queue.spares_below
-            && queue.window_memory() < self.window_bytes_max
+            && queue.cache_memory() < self.cache_bytes_max
     }
 
     /// The large queues whose old messages may be dropped for other queues: all but a bridge's queue of high
@@ -188,7 +188,7 @@ impl Disk {
     fn longest(&self, keys: impl Iterator<Item = QueueKey>, id: FileId, queues: &Queues) -> Option<QueueKey> {
         let can_drop = |queue: &Queue| {
             queue.overflow() == Overflow::DropHead
-                && (queue.window_len() > 0 || (queue.is_spilled() && queue.load() != Load::Unavailable))
+                && (queue.cache_len() > 0 || (queue.is_spilled() && queue.load() != Load::Unavailable))
                 && !queue.is_volatile()
                 && self.files.of(queue) == id
         };

@@ -1,6 +1,6 @@
 //! The jobs of a named queue that bridges have postponed, and skip.
 //!
-//! Bound: one number for each. Bridges reach a job only with all earlier ones in the queue's window, whose
+//! Bound: one number for each. Bridges reach a job only with all earlier ones in the queue's cache, whose
 //! memory therefore bounds these too.
 
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use tidegate_model::Seq;
 
 use super::Group;
 use crate::queue::Queue;
-use crate::queue::window::Entry;
+use crate::queue::cache::Entry;
 
 /// Exists only while a job is postponed.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl Group {
         self.postponed.as_ref().is_some_and(|postponed| postponed.jobs.contains(&seq))
     }
 
-    /// Moves the search past the postponed jobs in the window of `queue`, which is this group's.
+    /// Moves the search past the postponed jobs in the cache of `queue`, which is this group's.
     pub(crate) fn skip_postponed(&mut self, queue: &Queue) {
         let Some(postponed) = &mut self.postponed else { return };
         while let Some(entry) = queue.next_waiting(postponed.search_from)

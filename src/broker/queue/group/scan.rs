@@ -1,4 +1,4 @@
-//! Consumers with a selector, and browsers. Both *scan* the queue on their own: first its window, then pages
+//! Consumers with a selector, and browsers. Both *scan* the queue on their own: first its cache, then pages
 //! that are read for them and not kept.
 //!
 //! A consumer with a selector takes what it wants out of turn and remembers how far it has scanned. A browser
@@ -16,7 +16,7 @@ use tidegate_model::message::probe::Probe;
 use tidegate_model::{Seq, Wall};
 
 use super::{Conditions, Consumer, Group, Member};
-use crate::queue::window::Entry;
+use crate::queue::cache::Entry;
 use crate::queue::{Load, Queue};
 use crate::session::Session;
 
@@ -39,7 +39,7 @@ impl Consumer {
         self.scan.max(self.probe)
     }
 
-    /// Records that the messages beyond the window have been scanned up to `to`.
+    /// Records that the messages beyond the cache have been scanned up to `to`.
     fn advance(&mut self, to: Seq) {
         self.probe = self.probe.max(to);
         if self.browse.is_some() {
@@ -116,8 +116,8 @@ impl Group {
             && session.may_read_from_queue(&self.filter, &self.filter)
     }
 
-    /// The next message in the window of `queue` that the scanner `at` gets.
-    pub(crate) fn scan_window(
+    /// The next message in the cache of `queue` that the scanner `at` gets.
+    pub(crate) fn scan_cache(
         &mut self,
         at: usize,
         queue: &Queue,
@@ -150,7 +150,7 @@ impl Group {
         browser.browsed
     }
 
-    /// The page beyond the window for the scanner that is furthest behind, of those that can receive.
+    /// The page beyond the cache for the scanner that is furthest behind, of those that can receive.
     pub(crate) fn page_to_scan(&mut self, queue: &Queue, conditions: Conditions<'_>) -> Option<ScanPage> {
         if !self.has_scanners() || !queue.is_spilled() || queue.load() != Load::Idle {
             return None;
@@ -160,8 +160,8 @@ impl Group {
             let scanner = self.scanner(at);
             let from = scanner.scanned_to().max(queue.spilled_from());
             let has_more = !scanner.browsed && from < scanner.browse.unwrap_or(Seq::MAX).min(queue.tail());
-            let has_seen_window = queue.next_waiting(scanner.scan).is_none();
-            (has_more && has_seen_window && self.can_receive(at, 0, conditions)).then_some(from)
+            let has_seen_cache = queue.next_waiting(scanner.scan).is_none();
+            (has_more && has_seen_cache && self.can_receive(at, 0, conditions)).then_some(from)
         };
         let from = scanners.iter().filter_map(start).min()?;
         let mut probes = Vec::with_capacity(scanners.len());
@@ -182,7 +182,7 @@ impl Group {
         let mut readers = self.scanners();
         readers.retain(|at| {
             let scanner = self.scanner(*at);
-            // A browser sees everything in order, so the window comes first.
+            // A browser sees everything in order, so the cache comes first.
             let is_in_order = scanner.browse.is_none() || queue.next_waiting(scanner.scan).is_none();
             let is_page_complete = scanner.is_asked_for || !queue.is_filtered();
             is_in_order && is_page_complete && range.contains(&scanner.scanned_to().max(queue.spilled_from()))
@@ -226,7 +226,7 @@ impl Group {
         }
     }
 
-    /// The messages `trimmed` have left the window. Consumers with a selector scan the store for those that
+    /// The messages `trimmed` have left the cache. Consumers with a selector scan the store for those that
     /// they have not seen: one that was returned may lie below what they have read there.
     pub(crate) fn rescan_trimmed(&mut self, trimmed: RangeInclusive<Seq>) {
         if trimmed.is_empty() {
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
     use crate::journal::CommitPoint;
     use crate::queue::Owner;
-    use crate::queue::window::MemoryBudget;
+    use crate::queue::cache::MemoryBudget;
     use crate::session::table::Sessions;
 
     #[derive(Debug)]
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn scanners_go_through_the_window_before_they_need_a_page() {
+    fn scanners_go_through_the_cache_before_they_need_a_page() {
         let limits = BrokerConfig::default();
         let calendar = Calendar::default();
         let mut budget = MemoryBudget::new(1 << 20);
@@ -292,7 +292,7 @@ mod tests {
             ConsumeRequest { consumer: tidegate_model::api::ConsumerId(2), browse: true, ..request() };
         let mut group = group([consumer(0, selecting, 3), consumer(0, browsing, 3)]);
         let scan = |group: &mut Group, at| {
-            let next = || group.scan_window(at, &queue, conditions, Wall(0));
+            let next = || group.scan_cache(at, &queue, conditions, Wall(0));
             std::iter::from_fn(next).map(|entry| entry.seq).collect::<Vec<_>>()
         };
 

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use tidegate_model::memory::PAGE_ENTRY_BYTES;
 use tidegate_model::{BrokerConfig, PageRequest, QueueKey};
 
+use crate::queue::cache::MemoryBudget;
 use crate::queue::group::scan::ScanPage;
 use crate::queue::table::Queues;
-use crate::queue::window::MemoryBudget;
 use crate::queue::{Load, Queue, QueueRef};
 
 /// The most reads of queued messages from the store that may be pending at a time.

@@ -1,7 +1,7 @@
 //! Reading back what lives in the store alone, within the memory budget.
 //!
 //! One page is in flight per queue, and `LOADS_MAX` altogether. Its memory is reserved when it is asked
-//! for. When memory is short, windows that can be loaded again are cut down and pages are small; if that is
+//! for. When memory is short, caches that can be loaded again are cut down and pages are small; if that is
 //! not enough, the request waits, but when no page is in flight at all, a single message is asked for: so
 //! every queue moves on. Only deliveries that wait for the store at the budget's ceiling delay that too,
 //! until their commit returns.
@@ -49,12 +49,12 @@ impl Dispatcher {
         let is_held = |session: SessionKey| self.sessions[session].held_from() <= queue.spilled_from();
         let is_held = matches!(queue.owner(), Owner::Session(session) if is_held(session));
         let (page, is_awaited) = self.next_page(key);
-        if queue.window_len() == 0 && is_awaited && !is_held {
+        if queue.cache_len() == 0 && is_awaited && !is_held {
             return self.request_load(key);
         }
         // Reading ahead spares a consumer that drains a backlog the wait for the disk.
         let runs_low = self.owners().any_consumer(queue, |session| session.ready().is_some())
-            && queue.window_memory() <= self.limits.queue_window_bytes_max as usize / 2;
+            && queue.cache_memory() <= self.limits.queue_window_bytes_max as usize / 2;
         if runs_low && self.loads.has_spare_room(page, LOADS_MAX, &self.budget) {
             self.ask(key, page, None);
         }
@@ -91,7 +91,7 @@ impl Dispatcher {
     /// Whether the queue's next message is only on disk, and its read would have to wait or to evict others.
     #[inline]
     pub(crate) fn lacks_room_to_load(&self, key: QueueKey) -> bool {
-        let is_unread = self.queues[key].is_spilled() && self.queues[key].window_len() == 0;
+        let is_unread = self.queues[key].is_spilled() && self.queues[key].cache_len() == 0;
         is_unread && !self.loads.has_spare_room(self.next_page(key).0, LOADS_MAX, &self.budget)
     }
 
@@ -99,7 +99,7 @@ impl Dispatcher {
     /// A queue above its limit is left alone, because a read would make it drop messages.
     pub(crate) fn load_oldest(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
-        let is_unread = queue.is_spilled() && queue.window_len() == 0 && queue.load() == Load::Idle;
+        let is_unread = queue.is_spilled() && queue.cache_len() == 0 && queue.load() == Load::Idle;
         let has_room = self.loads.has_spare_room(PageSize::SINGLE, LOADS_MAX / 2, &self.budget);
         if is_unread && has_room && !queue.is_over_bound() {
             self.ask(key, PageSize::SINGLE, None);
@@ -201,6 +201,6 @@ impl Dispatcher {
     /// Tries to free `memory` bytes by evicting queued messages that can be read from the store again.
     pub(crate) fn reclaim(&mut self, memory: usize) {
         let Self { queues, groups, sessions, budget, .. } = self;
-        self.stats.windows_trimmed += reclaim::trim_windows(memory, queues, groups, sessions, budget);
+        self.stats.windows_trimmed += reclaim::trim_caches(memory, queues, groups, sessions, budget);
     }
 }

@@ -1,20 +1,20 @@
-//! Taking memory back from the windows of queues.
+//! Taking memory back from the caches of queues.
 
 use std::collections::BTreeSet;
 
 use tidegate_model::QueueKey;
 
 use crate::Stats;
+use crate::queue::cache::MemoryBudget;
 use crate::queue::group::table::Groups;
 use crate::queue::table::Queues;
-use crate::queue::window::MemoryBudget;
 use crate::queue::{Queue, QueueRef};
 use crate::session::table::Sessions;
 
-/// Shortens the windows (the messages cached in memory) of stored queues, the largest first, until `memory`
+/// Shortens the caches of stored queues, the largest first, until `memory`
 /// bytes more fit and a quarter of the budget is free, so that this is rarely needed. Returns the number of
 /// cuts.
-pub(super) fn trim_windows(
+pub(super) fn trim_caches(
     memory: usize,
     queues: &mut Queues,
     groups: &mut Groups,
@@ -26,23 +26,23 @@ pub(super) fn trim_windows(
     if budget.reclaimable() <= spare && !budget.is_overdrawn() {
         return 0;
     }
-    let stored = queues.iter().filter(|(_, queue)| !queue.is_volatile() && queue.window_len() > 0);
-    let mut windows: Vec<_> = stored.map(|(key, queue)| (queue.window_memory(), key)).collect();
-    windows.sort_unstable_by(|a, b| b.cmp(a));
-    // The first round halves each window, and the second one empties it.
+    let stored = queues.iter().filter(|(_, queue)| !queue.is_volatile() && queue.cache_len() > 0);
+    let mut caches: Vec<_> = stored.map(|(key, queue)| (queue.cache_memory(), key)).collect();
+    caches.sort_unstable_by(|a, b| b.cmp(a));
+    // The first round halves each cache, and the second one empties it.
     for part in [2, usize::MAX] {
-        for &(window_bytes, key) in &windows {
+        for &(cache_bytes, key) in &caches {
             if budget.has_room(memory + spare) {
                 return trimmed;
             }
-            trim(&mut queues[key], groups, |queue| queue.trim(window_bytes / part, budget));
+            trim(&mut queues[key], groups, |queue| queue.trim(cache_bytes / part, budget));
             trimmed += 1;
         }
     }
-    // What is still in the window of a group was returned by a member while other messages are in flight.
+    // What is still in the cache of a group was returned by a member while other messages are in flight.
     let has_returned =
-        |key: &QueueKey| queues[*key].window_len() > 0 && queues[*key].owner().group().is_some();
-    let keys = windows.into_iter().map(|(_, key)| key).filter(has_returned);
+        |key: &QueueKey| queues[*key].cache_len() > 0 && queues[*key].owner().group().is_some();
+    let keys = caches.into_iter().map(|(_, key)| key).filter(has_returned);
     let returned: BTreeSet<QueueRef> = keys.map(|key| queues.reference(key)).collect();
     if !budget.has_room(memory) && !returned.is_empty() {
         // A session that has left its group may still hold messages of it.
@@ -55,7 +55,7 @@ pub(super) fn trim_windows(
         }
         trimmed += returned.len() as u64;
     }
-    if budget.is_overdrawn() && budget.has_stored_windows() {
+    if budget.is_overdrawn() && budget.has_stored_caches() {
         // What is left is shared with volatile queues.
         for (_, queue) in queues.iter() {
             queue.count_as_volatile(budget);
@@ -67,7 +67,7 @@ pub(super) fn trim_windows(
 /// Lets `cut` evict messages of the queue from memory, and tells its browsers and consumers with a selector
 /// which ones are now only on disk.
 fn trim(queue: &mut Queue, groups: &mut Groups, cut: impl FnOnce(&mut Queue)) {
-    let Some(last) = queue.last_in_window() else { return };
+    let Some(last) = queue.last_in_cache() else { return };
     cut(queue);
     if let Some(group) = queue.owner().group() {
         groups[group].rescan_trimmed(queue.spilled_from()..=last);
@@ -83,13 +83,13 @@ pub(crate) fn drop_from_largest(
     stats: &mut Stats,
 ) -> bool {
     // A client that is slow itself must not cost another one its messages.
-    if queues[needy].window_memory() >= budget.bytes_max() / 16 {
+    if queues[needy].cache_memory() >= budget.bytes_max() / 16 {
         return false;
     }
     let volatile = queues.iter().filter(|(_, queue)| queue.is_volatile());
-    let largest = volatile.map(|(key, queue)| (queue.window_memory(), key)).max();
-    let Some((window_bytes, key)) = largest.filter(|(_, key)| *key != needy) else { return false };
-    while queues[key].window_memory() > window_bytes / 4 * 3 && queues[key].discard_newest(budget) {
+    let largest = volatile.map(|(key, queue)| (queue.cache_memory(), key)).max();
+    let Some((cache_bytes, key)) = largest.filter(|(_, key)| *key != needy) else { return false };
+    while queues[key].cache_memory() > cache_bytes / 4 * 3 && queues[key].discard_newest(budget) {
         stats.dropped_oldest += 1;
     }
     true

@@ -1,6 +1,6 @@
-//! The part of a queue that is in memory, and the budget that all windows share.
+//! The part of a queue that is in memory, and the budget that all caches share.
 //!
-//! Invariant: the memory of every entry in every window, of every message that lies in a window, however many
+//! Invariant: the memory of every entry in every cache, of every message that lies in a cache, however many
 //! they are, and of every message that a group member holds unsettled (as not volatile, whatever its queue),
 //! is counted in [`MemoryBudget::used`] exactly once; what page requests may bring is counted as reserved
 //! until the page is there. So is the message of a delivery that waits for the store, until that leaves.
@@ -29,18 +29,18 @@ impl Entry {
 }
 
 /// Memory that an entry for `message` keeps alive, in bytes, without subscription identifiers: those count
-/// once it is in a window.
+/// once it is in a cache.
 #[inline]
 pub(crate) fn entry_memory(message: &Message) -> usize {
     message.memory() + size_of::<Entry>()
 }
 
-/// What one more entry for `message` adds to the memory of all windows, in bytes.
+/// What one more entry for `message` adds to the memory of all caches, in bytes.
 pub(crate) fn added_memory(message: &Message) -> usize {
-    size_of::<Entry>() + if message.is_in_window() { 0 } else { message.memory() }
+    size_of::<Entry>() + if message.is_in_cache() { 0 } else { message.memory() }
 }
 
-/// The memory budget that the windows of all queues share.
+/// The memory budget that the caches of all queues share.
 #[derive(Debug)]
 pub struct MemoryBudget {
     bytes_max: usize,
@@ -91,20 +91,20 @@ impl MemoryBudget {
         self.room
     }
 
-    /// Charges an entry that joins a window. Returns the bytes that it keeps alive.
+    /// Charges an entry that joins a cache. Returns the bytes that it keeps alive.
     fn enter(&mut self, entry: &Entry, volatile: bool) -> usize {
         let own = entry.own_memory();
         let all = own + entry.message.memory();
-        self.add(if entry.message.enter_window(volatile) { all } else { own }, volatile);
+        self.add(if entry.message.enter_cache(volatile) { all } else { own }, volatile);
         all
     }
 
-    /// Releases an entry that leaves its window. Returns the bytes that it has kept alive.
+    /// Releases an entry that leaves its cache. Returns the bytes that it has kept alive.
     fn leave(&mut self, entry: &Entry, volatile: bool) -> usize {
         let own = entry.own_memory();
         let shared = entry.message.memory();
         self.sub(own, volatile);
-        if let Some(was_volatile) = entry.message.leave_window() {
+        if let Some(was_volatile) = entry.message.leave_cache() {
             self.sub(shared, was_volatile);
         }
         own + shared
@@ -173,7 +173,7 @@ impl MemoryBudget {
     }
 
     /// Whether the memory that cannot be reclaimed exceeds the limit. A single message is loaded even then,
-    /// so a member that has one gets no second one. Windows that can be loaded again do not count: two queues
+    /// so a member that has one gets no second one. Caches that can be loaded again do not count: two queues
     /// would evict each other's pages without end.
     #[inline]
     pub(crate) fn is_exhausted(&self) -> bool {
@@ -192,8 +192,8 @@ impl MemoryBudget {
         self.used + self.reserved > self.ceiling
     }
 
-    /// Whether any memory is charged to windows that can be loaded again.
-    pub(crate) fn has_stored_windows(&self) -> bool {
+    /// Whether any memory is charged to caches that can be loaded again.
+    pub(crate) fn has_stored_caches(&self) -> bool {
         self.used > self.volatile + self.unsettled
     }
 
@@ -225,16 +225,16 @@ impl MemoryBudget {
         if volatile { all.min((self.bytes_max / 2).saturating_sub(self.volatile)) } else { all }
     }
 
-    /// Counts the entries of `window` as volatile, since its queue is no longer stored. Their messages count
+    /// Counts the entries of `cache` as volatile, since its queue is no longer stored. Their messages count
     /// as before until they leave.
-    pub(super) fn become_volatile(&mut self, window: &Window) {
-        self.volatile += window.iter().map(Entry::own_memory).sum::<usize>();
+    pub(super) fn become_volatile(&mut self, cache: &Cache) {
+        self.volatile += cache.iter().map(Entry::own_memory).sum::<usize>();
     }
 
-    /// Counts the messages of `window` as volatile, including those that were first charged to a stored
+    /// Counts the messages of `cache` as volatile, including those that were first charged to a stored
     /// queue.
-    pub(super) fn count_as_volatile(&mut self, window: &Window) {
-        let marked = window.iter().filter(|entry| entry.message.mark_volatile());
+    pub(super) fn count_as_volatile(&mut self, cache: &Cache) {
+        let marked = cache.iter().filter(|entry| entry.message.mark_volatile());
         self.volatile += marked.map(|entry| entry.message.memory()).sum::<usize>();
     }
 
@@ -266,12 +266,12 @@ impl MemoryBudget {
 
 /// Entries in ascending order of sequence numbers, with their memory counted.
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(super) struct Cache {
     entries: VecDeque<Entry>,
     memory: usize,
 }
 
-impl Window {
+impl Cache {
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -349,14 +349,14 @@ impl Window {
     }
 }
 
-impl Drop for Window {
-    /// A message may outlive the broker, in a test's store for example, and is in no window then.
+impl Drop for Cache {
+    /// A message may outlive the broker, in a test's store for example, and is in no cache then.
     fn drop(&mut self) {
         for entry in &self.entries {
-            entry.message.leave_window();
+            entry.message.leave_cache();
         }
     }
 }
 
-/// Slots that an empty window may keep allocated.
+/// Slots that an empty cache may keep allocated.
 const IDLE_CAPACITY_MAX: usize = 16;
