@@ -133,7 +133,7 @@ pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<S
     let queue = dispatcher.queues.reference(key);
     let slots = dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight().iter());
     let in_flight = slots.filter(|slot| slot.queue == queue);
-    entries.extend(in_flight.filter_map(|slot| Some(slot.held.clone()?.into_entry(slot.seq))));
+    entries.extend(in_flight.filter_map(|slot| Some(slot.redelivery_copy.clone()?.into_entry(slot.seq))));
 
     entries.retain(|entry| (range.start..next).contains(&entry.seq));
     entries.shared_sort_by_key(|entry| entry.seq);

@@ -26,7 +26,7 @@ pub(crate) struct ServedQueues(Vec<Served>);
 #[derive(Clone, Copy, Debug)]
 struct Served {
     queue: QueueRef,
-    /// The highest [number](super::inflight::Held::number) of an acknowledged delivery.
+    /// The highest [number](super::inflight::RedeliveryCopy::number) of an acknowledged delivery.
     acknowledged: Option<u64>,
     /// The number of the delivery that was answered last, if that was a NACK in a queue with a delay.
     rejected: Option<u64>,

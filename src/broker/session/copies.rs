@@ -108,7 +108,7 @@ impl Session {
             seq: 0,
             queue,
             stored_at: CommitPoint::PAST,
-            held: None,
+            redelivery_copy: None,
         });
         Some(id)
     }

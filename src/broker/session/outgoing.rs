@@ -3,7 +3,7 @@
 use tidegate_model::{Delivery, DeliveryOptions, Message, Qos, Seq, Wall};
 
 use super::Session;
-use super::inflight::{Awaits, Held, Slot};
+use super::inflight::{Awaits, RedeliveryCopy, Slot};
 use crate::journal::{CommitPoint, Journal};
 use crate::queue::QueueRef;
 use crate::queue::oldest::is_marked_as_copy;
@@ -16,7 +16,7 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) message: &'a Message,
     pub(crate) options: DeliveryOptions,
     /// Set if the message comes from a group's queue, to which it may have to be returned.
-    pub(crate) held: Option<Box<Held>>,
+    pub(crate) redelivery_copy: Option<Box<RedeliveryCopy>>,
     /// The delivery must not be sent before this commit point is durable.
     pub(crate) after: CommitPoint,
 }
@@ -30,16 +30,20 @@ impl Outgoing<'_> {
         session: &mut Session,
         journal: &mut Journal,
     ) -> (Delivery, CommitPoint) {
-        let Self { queue, seq, message, options, held, mut after } = self;
+        let Self { queue, seq, message, options, redelivery_copy, mut after } = self;
         // The time of a retained message does not tell how long its copy has waited for a bridge.
-        let as_queued = || held.as_ref().map_or(&options, |held| &held.options);
+        let as_queued =
+            || redelivery_copy.as_ref().map_or(&options, |redelivery_copy| &redelivery_copy.options);
         let is_copy = options.retain && session.kind().is_bridge() && is_marked_as_copy(as_queued());
         let published = if is_copy { Wall(0) } else { message.published() };
 
         let DeliveryOptions { qos, retain, subscription_ids } = options;
-        let resent =
-            if held.is_none() && !session.resend.is_empty() { session.take_resend(seq) } else { None };
-        let own = held.is_none() && queue.key == session.queue;
+        let resent = if redelivery_copy.is_none() && !session.resend.is_empty() {
+            session.take_resend(seq)
+        } else {
+            None
+        };
+        let own = redelivery_copy.is_none() && queue.key == session.queue;
         let id = match &resent {
             Some(slot) => slot.id,
             None if own => session.inflight.id_for(seq).expect("the window leaves identifiers free"),
@@ -55,8 +59,9 @@ impl Outgoing<'_> {
         }
         // QoS 2 needs no such guess: its row says whether the message was sent, and then it is `resent`.
         let repeated = own && seq < session.repeated_below && qos == Qos::AtLeastOnce;
-        let (consumer, redeliveries) =
-            held.as_ref().map_or((None, 0), |held| (held.consumer, held.redeliveries));
+        let (consumer, redeliveries) = redelivery_copy
+            .as_ref()
+            .map_or((None, 0), |redelivery_copy| (redelivery_copy.consumer, redelivery_copy.redeliveries));
         let duplicate = resent.is_some() || repeated || redeliveries > 0;
         let size = message.size();
         session.inflight.insert(Slot {
@@ -68,7 +73,7 @@ impl Outgoing<'_> {
             seq,
             queue,
             stored_at: after,
-            held,
+            redelivery_copy,
         });
         let id = Some(id);
         let message = message.clone();

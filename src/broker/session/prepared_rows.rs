@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{DeliveryOptions, Message, QueueId, Seq, Wall};
 
-use super::inflight::Held;
+use super::inflight::RedeliveryCopy;
 use super::rows::BadRow;
 
 const VERSION: u8 = 1;
@@ -28,7 +28,7 @@ pub(crate) enum StoredPart {
     /// A message to publish.
     Publish(Message),
     /// A delivery to settle: the code of its settlement, and the message with its queue and sequence number.
-    Settle(u8, QueueId, Seq, Held),
+    Settle(u8, QueueId, Seq, RedeliveryCopy),
     /// A queue of messages to publish, with samples of them that have no payloads.
     Spill(QueueId, Vec<Message>),
 }
@@ -76,13 +76,13 @@ pub(crate) fn publish_row(message: &Message) -> Box<[u8]> {
 }
 
 /// Encodes a delivery that a transaction settles.
-pub(crate) fn dequeue_row(queue: QueueId, seq: Seq, how: u8, held: &Held) -> Box<[u8]> {
+pub(crate) fn dequeue_row(queue: QueueId, seq: Seq, how: u8, redelivery_copy: &RedeliveryCopy) -> Box<[u8]> {
     let mut out = vec![VERSION, SETTLES, how];
     put_varint(&mut out, u64::from(queue.0));
     put_varint(&mut out, seq);
-    put_varint(&mut out, u64::from(held.redeliveries));
-    held.options.encode(&mut out);
-    held.message.encode(&mut out);
+    put_varint(&mut out, u64::from(redelivery_copy.redeliveries));
+    redelivery_copy.options.encode(&mut out);
+    redelivery_copy.message.encode(&mut out);
     out.into()
 }
 
@@ -112,8 +112,9 @@ pub(crate) fn read_part(value: &[u8]) -> Result<StoredPart, BadRow> {
             let seq = take_varint(&mut input).ok_or(BadRow("transaction's place"))?;
             let redeliveries = take_u32(&mut input)?;
             let options = DeliveryOptions::decode(&mut input).map_err(|bad| BadRow(bad.0))?;
-            let held = Held { message: message(input)?, options, consumer: None, redeliveries, number: 0 };
-            Ok(StoredPart::Settle(*how, QueueId(queue), seq, held))
+            let redelivery_copy =
+                RedeliveryCopy { message: message(input)?, options, consumer: None, redeliveries, number: 0 };
+            Ok(StoredPart::Settle(*how, QueueId(queue), seq, redelivery_copy))
         }
         [PUBLISHES_QUEUE, input @ ..] => {
             let mut input = input;
@@ -177,7 +178,7 @@ mod tests {
     #[test]
     fn parts_heads_and_decisions_round_trip_and_cut_ones_are_refused_without_a_panic() {
         let message = Message::new("$queue/a", b"x", MessageHead::default());
-        let held = Held {
+        let redelivery_copy = RedeliveryCopy {
             message: message.clone(),
             options: DeliveryOptions::default(),
             consumer: None,
@@ -187,7 +188,7 @@ mod tests {
         let rows = [
             head_row("xid", Wall(7)),
             publish_row(&message),
-            dequeue_row(QueueId(5), 9, 2, &held),
+            dequeue_row(QueueId(5), 9, 2, &redelivery_copy),
             decision_row("x", true),
         ];
         assert_eq!(read_head(&rows[0]).unwrap(), ("xid".into(), Wall(7)));

@@ -73,7 +73,7 @@ impl Session {
             seq,
             queue: QueueRef { key: self.queue, serial: queue.serial() },
             stored_at: CommitPoint::PAST,
-            held: None,
+            redelivery_copy: None,
         };
         if lacks_message || !self.inflight.restore(slot) {
             if let Some(number) = self.number {

@@ -17,9 +17,9 @@ pub struct Share {
     /// The index of the session's bridge among the sharded bridges.
     pub upstreams: Option<usize>,
     /// The sequence number from which stored messages wait for older ones in other queues, or [`Seq::MAX`].
-    pub held_from: Seq,
-    /// Like `held_from`, for the session's queue of `memory` topics.
-    pub memory_held_from: Seq,
+    pub blocked_from: Seq,
+    /// Like `blocked_from`, for the session's queue of `memory` topics.
+    pub memory_blocked_from: Seq,
 }
 
 impl Share {
@@ -31,8 +31,8 @@ impl Share {
             live: None,
             leads: false,
             upstreams: None,
-            held_from: Seq::MAX,
-            memory_held_from: Seq::MAX,
+            blocked_from: Seq::MAX,
+            memory_blocked_from: Seq::MAX,
         }
     }
 

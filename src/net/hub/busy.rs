@@ -1,4 +1,4 @@
-//! Publishers that are faster than a consumer, and were held for it lately.
+//! Publishers that are faster than a consumer, and were blocked for it lately.
 //!
 //! The socket of such a publisher may never be empty, and its PINGREQ would be stuck in it. So after
 //! [`LATE_MICROS`] its messages pass for a moment each second. Bound: one entry for each connection.
@@ -8,7 +8,7 @@ use tidegate_model::{ConnId, Mono};
 
 /// A read of fewer bytes than this has emptied the socket.
 const FULL_READ_BYTES_MIN: usize = 8 << 10;
-/// A publisher that was held within this time is expected to be held again.
+/// A publisher that was blocked within this time is expected to be blocked again.
 const BUSY_MICROS: u64 = 1_000_000;
 /// A publisher is *late* when its socket has not been empty for this long.
 const LATE_MICROS: u64 = 10_000_000;
@@ -20,13 +20,13 @@ const PASSING_EVERY_MICROS: u64 = 1_000_000;
 struct Busy {
     /// When the publisher's socket was last empty.
     since: Mono,
-    /// When the publisher was last held.
-    held: Mono,
+    /// When the publisher was last blocked.
+    blocked: Mono,
 }
 
 impl Busy {
     fn is_recent(&self, now: Mono) -> bool {
-        now.0 - self.held.0 < BUSY_MICROS
+        now.0 - self.blocked.0 < BUSY_MICROS
     }
 }
 
@@ -48,14 +48,14 @@ impl BusyPublishers {
         }
     }
 
-    /// Records that the publisher is about to be held. Returns whether it is late, in which case its messages
+    /// Records that the publisher is about to be blocked. Returns whether it is late, in which case its messages
     /// must pass instead.
-    pub(super) fn note_hold(&mut self, id: ConnId, has_keep_alive: bool, now: Mono) -> bool {
-        let busy = self.0.entry(id).or_insert(Busy { since: now, held: now });
+    pub(super) fn note_block(&mut self, id: ConnId, has_keep_alive: bool, now: Mono) -> bool {
+        let busy = self.0.entry(id).or_insert(Busy { since: now, blocked: now });
         if !busy.is_recent(now) {
             busy.since = now;
         }
-        busy.held = now;
+        busy.blocked = now;
         let is_late = has_keep_alive && now.0 - busy.since.0 > LATE_MICROS;
         if is_late {
             // Unless the socket empties, the publisher is late again after `PASSING_EVERY_MICROS`.
@@ -73,12 +73,12 @@ impl BusyPublishers {
 mod tests {
     use super::*;
 
-    /// The half seconds at which a publisher is late that is held in each, and has reads of `bytes`.
+    /// The half seconds at which a publisher is late that is blocked in each, and has reads of `bytes`.
     fn late(bytes: usize) -> Vec<u64> {
         let mut busy = BusyPublishers::default();
         let is_late = |half: &u64| {
             busy.note_read(ConnId(1), bytes, Mono(half * 500_000));
-            busy.note_hold(ConnId(1), true, Mono(half * 500_000))
+            busy.note_block(ConnId(1), true, Mono(half * 500_000))
         };
         (0..28).filter(is_late).collect()
     }

@@ -153,7 +153,7 @@ impl Hub {
         self.history.note_end(slot.id, ending, slot.rates.get().published_s(), now);
     }
 
-    /// Discards the connection's buffered packets and its held command.
+    /// Discards the connection's buffered packets and its blocked command.
     pub(super) fn discard_input(&mut self, key: usize, now: Now) {
         self.buffers.take(&mut self.slots[key].input);
         self.buffers.release_reservation(&mut self.slots, key, now.mono);

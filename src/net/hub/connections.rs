@@ -39,9 +39,9 @@ pub struct Slot {
     /// The connection's current deadline. Its other entries in the list of deadlines are stale.
     pub(super) deadline: Mono,
     /// Whether the next packet waits for the reply to an earlier one.
-    pub(super) blocked: bool,
+    pub(super) awaits_reply: bool,
     /// Whether the last command waits for room or for a consumer, or the connection is paused.
-    pub(super) held: bool,
+    pub(super) blocked: bool,
     /// Whether the broker knows the connection and has not been told of its end.
     pub(super) attached: bool,
     /// Whether the connection is ending: its input is ignored, and it closes when its outbox is empty.
@@ -52,12 +52,12 @@ pub struct Slot {
 impl Slot {
     /// Whether the connection must not be read now.
     pub(super) fn must_wait(&self) -> bool {
-        self.blocked || self.is_unread()
+        self.awaits_reply || self.is_unread()
     }
 
     /// Whether the hub has stopped reading the connection, so that packets may be waiting in its socket.
     pub(super) fn is_unread(&self) -> bool {
-        self.held
+        self.blocked
             || self.marks.stops_reading()
             || self.input.awaits_reservation()
             || self.admission.is_queued()
@@ -71,7 +71,7 @@ impl Slot {
     pub(super) fn closes_without_error(&mut self, reason: CloseReason) -> bool {
         let may_come_back = matches!(reason, CloseReason::ShuttingDown | CloseReason::NotAuthorized);
         let is_open_stomp = self.peer.stomp().is_some_and(|adapter| adapter.is_open());
-        may_come_back && is_open_stomp && !self.held && !self.blocked
+        may_come_back && is_open_stomp && !self.blocked && !self.awaits_reply
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {
@@ -133,9 +133,9 @@ impl Connections {
         adapter.into_iter().flat_map(|adapter| adapter.branch_ids())
     }
 
-    /// Whether the connection's last command is held, or the connection is paused.
+    /// Whether the connection's last command is blocked, or the connection is paused.
     pub fn is_held(&self, id: ConnId) -> bool {
-        self.get(id).is_some_and(|slot| slot.held)
+        self.get(id).is_some_and(|slot| slot.blocked)
     }
 
     /// See [`Hub::take_tcp_ack`](super::Hub::take_tcp_ack). `is_holding`: a PUBACK for the client is held.
@@ -175,8 +175,8 @@ impl Connections {
             outbox: Outbox::default(),
             marks: Marks::default(),
             deadline: Mono(0),
+            awaits_reply: false,
             blocked: false,
-            held: false,
             attached: false,
             ending: false,
             rates: Cell::default(),

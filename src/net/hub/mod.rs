@@ -12,11 +12,11 @@
 //! Invariant: after a connection's last command (DISCONNECT, loss, or the broker's `Close`) its input is
 //! ignored.
 
+mod blocked;
 mod busy;
 mod close;
 mod connections;
 mod deadlines;
-mod held;
 mod history;
 mod input;
 mod login;
@@ -60,9 +60,9 @@ use tidegate_model::{BrokerConfig, ClientCommand, ConnId, Now, PageRequest, Prot
 use crate::origin::Origin;
 use crate::stomp as net_stomp;
 use crate::traffic::Traffic;
+use blocked::BlockedCommands;
 use busy::BusyPublishers;
 use deadlines::Deadlines;
-use held::HeldCommands;
 use newcomers::Newcomers;
 use outboxes::Outboxes;
 use paused::Paused;
@@ -88,7 +88,7 @@ pub struct Hub {
     logins: Logins,
     buffers: ReadBuffers,
     read_order: ReadOrder,
-    held: HeldCommands,
+    blocked: BlockedCommands,
     busy: BusyPublishers,
     paused: Paused,
     outboxes: Outboxes,
@@ -121,7 +121,7 @@ impl Hub {
             logins: Logins::new(&limits),
             buffers: ReadBuffers::new(limits.read_buffers_bytes_max, crate::stomp::frame_bytes_max(&limits)),
             read_order: ReadOrder::new(limits.read_buffers_bytes_max),
-            held: HeldCommands::new(limits.read_buffers_bytes_max),
+            blocked: BlockedCommands::new(limits.read_buffers_bytes_max),
             busy: BusyPublishers::default(),
             paused: Paused::default(),
             outboxes: Outboxes::new(&limits),
@@ -242,10 +242,10 @@ impl Hub {
             || self.can_resume_more()
     }
 
-    /// Whether the last turn has left held commands or paused connections that may continue now.
+    /// Whether the last turn has left blocked commands or paused connections that may continue now.
     #[inline]
     fn can_resume_more(&self) -> bool {
-        (self.held.has_untried() || self.paused.has_more()) && !self.broker.is_saturated()
+        (self.blocked.has_untried() || self.paused.has_more()) && !self.broker.is_saturated()
     }
 
     /// Operations for the store, to be submitted before anything is written.
@@ -291,7 +291,7 @@ impl Hub {
         let is_behind = self.is_store_behind_at(bytes);
         let was_behind = std::mem::replace(&mut self.store_is_behind, is_behind);
         if was_behind && !is_behind {
-            self.held.retry_all_for_room();
+            self.blocked.retry_all_for_room();
         }
     }
 

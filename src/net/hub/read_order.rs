@@ -2,7 +2,7 @@
 //!
 //! A read brings up to 16 KiB, or 64 KiB of large packets while there is room. Its bytes stay in memory if
 //! they end within a packet or a consumer has to catch up; `kept` is that memory. When it exceeds the share
-//! of small packets, new publishers and recently held ones are queued unread. Logins and other publishers
+//! of small packets, new publishers and recently blocked ones are queued unread. Logins and other publishers
 //! are read as usual up to three times that share. A client that owes acknowledgements is never queued.
 //!
 //! Invariants: a connection that is `Queued` is in the list once; `admitted` counts those that are
@@ -58,9 +58,9 @@ impl Admission {
 /// What other parts know of a connection that wants to be read.
 pub(super) struct ReadCandidate {
     pub(super) owes_acknowledgements: bool,
-    /// Whether the connection was held for a consumer recently.
+    /// Whether the connection was blocked for a consumer recently.
     pub(super) is_busy: bool,
-    /// Whether any commands are held for consumers now.
+    /// Whether any commands are blocked for consumers now.
     pub(super) others_are_held: bool,
 }
 
@@ -118,7 +118,7 @@ impl ReadOrder {
 
     /// Queues the connection unless it is exempt. Returns whether it is queued.
     pub(super) fn queue(&mut self, slot: &mut Slot, candidate: ReadCandidate, kept: u64, now: Mono) -> bool {
-        // A partial packet may be completed, unless whole ones are held.
+        // A partial packet may be completed, unless whole ones are blocked.
         let has_begun = !slot.input.bytes().is_empty() && !candidate.others_are_held;
         let has_turn = match slot.admission.0 {
             State::Known => !candidate.is_busy && !self.exceeds(kept, 12),

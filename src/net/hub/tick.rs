@@ -16,7 +16,7 @@ impl Hub {
     /// When [`tick`](Self::tick) is next due.
     pub fn next_deadline(&self) -> Option<Mono> {
         // No wait for room times out while the broker is saturated.
-        let held_timeout = match self.held.next_timeout() {
+        let blocked_timeout = match self.blocked.next_timeout() {
             Some(_) if self.broker.is_saturated() => None,
             timeout => timeout,
         };
@@ -24,7 +24,7 @@ impl Hub {
             self.deadlines.next(),
             self.logins.next_deadline(),
             self.buffers.next_timeout(),
-            held_timeout,
+            blocked_timeout,
             self.read_order.next_timeout(),
             self.broker.next_flow_control_check(),
             self.broker.next_deadline(),
@@ -68,7 +68,7 @@ impl Hub {
         // The client's packets may be waiting unread in its socket.
         let is_excused = slot.is_unread() || self.deadlines.is_in_grace(now.mono);
         // The client's silence does not count while it waits for a reply, but must be checked afterwards.
-        let is_blocked = slot.blocked;
+        let is_blocked = slot.awaits_reply;
         let fallback_deadline = is_blocked.then_some(recheck);
         if let Some(adapter) = slot.peer.stomp() {
             let answers = self.outboxes.answers();

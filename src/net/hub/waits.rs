@@ -1,5 +1,5 @@
-//! When a connection stops being read, and when it is resumed: [held](super::held) commands and
-//! [paused](super::paused) connections. A connection is `held` exactly as long as it is in one of the two.
+//! When a connection stops being read, and when it is resumed: [blocked](super::blocked) commands and
+//! [paused](super::paused) connections. A connection is `blocked` exactly as long as it is in one of the two.
 //!
 //! A disk that stalls holds up only the clients that feed the store. Once half of the store's queue is full,
 //! a command that would add messages to it waits like one that finds no room. Everybody else is served:
@@ -13,10 +13,10 @@ use tidegate_broker::NotNow;
 use tidegate_model::{ClientCommand, ConnId, Now};
 
 use super::Hub;
+use super::blocked::{WaitReason, memory};
 use super::busy::PASSING_MICROS;
 use super::connections::Slot;
 use super::deadlines::GRACE_MILLIS;
-use super::held::{WaitReason, memory};
 use super::input::Executed;
 
 /// The most connections that one turn resumes, for each reason to wait. Their buffered input is handled too.
@@ -35,7 +35,7 @@ pub enum WaitsFor {
     ReadBuffers,
 }
 
-/// The result of retrying a held command.
+/// The result of retrying a blocked command.
 #[derive(PartialEq, Eq)]
 enum Retried {
     /// The command waits for the same reason as before, and keeps its position.
@@ -48,16 +48,16 @@ enum Retried {
 impl Hub {
     /// Connections that are not read because their last command waits for room.
     pub fn waiting_for_room(&self) -> usize {
-        self.held.for_room()
+        self.blocked.for_room()
     }
 
     /// Why the connection is not read. `None`: it is read, or waits only for its turn or its own peer.
     pub fn waits_for(&self, id: ConnId) -> Option<WaitsFor> {
         let slot = self.slots.get(self.slots.carrier(id))?;
-        if !slot.held {
+        if !slot.blocked {
             return slot.input.awaits_reservation().then_some(WaitsFor::ReadBuffers);
         }
-        Some(match self.held.reason_of(slot.id) {
+        Some(match self.blocked.reason_of(slot.id) {
             Some(WaitReason::Consumer(_)) => WaitsFor::Consumer,
             Some(WaitReason::Room { .. }) if !self.store_is_behind => WaitsFor::Room,
             Some(WaitReason::Room { .. }) | None => WaitsFor::Store,
@@ -77,9 +77,9 @@ impl Hub {
         waits
     }
 
-    /// Holds a command that cannot run yet. If there is no memory to hold it, the command does not wait for
+    /// Blocks a command that cannot run yet. If there is no memory to keep it, the command does not wait for
     /// its consumer, whose queue spills to disk if it must; and it is refused if it finds no room.
-    pub(super) fn hold(&mut self, key: usize, later: NotNow, now: Now) -> Executed {
+    pub(super) fn block(&mut self, key: usize, later: NotNow, now: Now) -> Executed {
         let NotNow { mut command, consumer } = later;
         if let Some(mut wait) = consumer {
             let slot = &mut self.slots[key];
@@ -87,10 +87,10 @@ impl Hub {
             wait.owes = slot.peer.stomp().is_some_and(|adapter| !adapter.branches().is_empty());
             // A large packet is accounted by its reservation.
             let bytes = if slot.input.has_reservation() { 0 } else { memory(&command) };
-            let is_late = self.busy.note_hold(slot.id, slot.peer.deadline().is_some(), now.mono);
+            let is_late = self.busy.note_block(slot.id, slot.peer.deadline().is_some(), now.mono);
             let reason = WaitReason::Consumer(wait);
-            if !is_late && self.held.fits(&reason, bytes, self.buffers.bytes()) {
-                self.add_held(key, command, bytes, reason, now);
+            if !is_late && self.blocked.fits(&reason, bytes, self.buffers.bytes()) {
+                self.add_blocked(key, command, bytes, reason, now);
                 return Executed::Waits;
             }
             self.broker.let_through(slot.id, if is_late { PASSING_MICROS } else { 1 }, now);
@@ -102,17 +102,17 @@ impl Hub {
         let bytes = memory(&command);
         let millis = self.limits.publisher_wait_millis_max;
         let reason = WaitReason::Room { until: now.mono.plus_millis(millis.into()) };
-        if millis == 0 || !self.held.fits(&reason, bytes, self.buffers.bytes()) {
+        if millis == 0 || !self.blocked.fits(&reason, bytes, self.buffers.bytes()) {
             return self.carry_out(key, *command, false, now).unwrap_or(Executed::Continue);
         }
-        self.add_held(key, command, bytes, reason, now);
+        self.add_blocked(key, command, bytes, reason, now);
         if !self.store_is_behind {
             self.traffic.waited_for_room += 1;
         }
         Executed::Waits
     }
 
-    fn add_held(
+    fn add_blocked(
         &mut self,
         key: usize,
         command: Box<ClientCommand>,
@@ -120,9 +120,9 @@ impl Hub {
         reason: WaitReason,
         now: Now,
     ) {
-        self.slots[key].held = true;
-        self.buffers.note_held(&mut self.slots, key, memory(&command), &reason, now.mono);
-        self.held.add(self.slots[key].id, command, bytes, reason, self.broker.room_made());
+        self.slots[key].blocked = true;
+        self.buffers.note_blocked(&mut self.slots, key, memory(&command), &reason, now.mono);
+        self.blocked.add(self.slots[key].id, command, bytes, reason, self.broker.room_made());
     }
 
     /// Pauses the connection at `key` if it, or one of its branches, is the `cause` that has added an answer
@@ -146,7 +146,7 @@ impl Hub {
     #[inline(never)]
     pub(super) fn pause(&mut self, key: usize) {
         let slot = &mut self.slots[key];
-        slot.held = true;
+        slot.blocked = true;
         slot.input.expect(0);
         self.paused.add(slot.id, self.broker.write_at_once());
     }
@@ -154,9 +154,9 @@ impl Hub {
     /// Resumes the connections that need not wait any longer. Returns whether there were any.
     pub(super) fn resume_waiting(&mut self, now: Now) -> bool {
         let kept = self.small_packet_bytes();
-        self.read_order.admit(&mut self.slots, kept, self.held.for_consumers() > 0, now.mono);
+        self.read_order.admit(&mut self.slots, kept, self.blocked.for_consumers() > 0, now.mono);
         let released = self.retry_for_consumers(now);
-        let found_room = self.held.for_room() > 0 && self.retry_for_room(now);
+        let found_room = self.blocked.for_room() > 0 && self.retry_for_room(now);
         let resumed = !self.paused.is_empty() && self.resume_paused(now);
         let has_passed = self.buffers.may_pass_parked() && !self.store_is_behind && self.pass_parked(now);
         released || found_room || resumed || has_passed
@@ -168,7 +168,7 @@ impl Hub {
     fn pass_parked(&mut self, now: Now) -> bool {
         let mut topics = BTreeSet::new();
         let mut full_queues = BTreeSet::new();
-        for message in self.held.messages_for_room() {
+        for message in self.blocked.messages_for_room() {
             if topics.insert(message.topic()) {
                 full_queues.extend(self.broker.queues_without_room(message));
             }
@@ -184,16 +184,16 @@ impl Hub {
 
     /// Retries commands whose consumers have caught up or are no longer waited for.
     fn retry_for_consumers(&mut self, now: Now) -> bool {
-        if !self.held.note_progress(self.broker.flow_control_changes()) {
+        if !self.blocked.note_progress(self.broker.flow_control_changes()) {
             return false;
         }
         let mut nth = 0;
         let mut released = 0;
-        while let Some((at, id, wait)) = self.held.for_consumer(nth) {
+        while let Some((at, id, wait)) = self.blocked.for_consumer(nth) {
             if self.broker.keeps_waiting(id, wait, now) {
                 nth += 1;
             } else if released == RESUMED_PER_TURN_MAX || self.has_to_submit_first() {
-                self.held.postpone();
+                self.blocked.postpone();
                 break;
             } else {
                 released += 1;
@@ -206,13 +206,13 @@ impl Hub {
     }
 
     fn retry_for_room(&mut self, now: Now) -> bool {
-        self.held.note_room(self.broker.room_made());
+        self.blocked.note_room(self.broker.room_made());
         let mut any_done = false;
         for _ in 0..RESUMED_PER_TURN_MAX {
-            if !self.held.has_untried_for_room() || self.has_to_submit_first() {
+            if !self.blocked.has_untried_for_room() || self.has_to_submit_first() {
                 break;
             }
-            let at = self.held.next_for_room();
+            let at = self.blocked.next_for_room();
             if self.retry(at, true, now) == Retried::Done {
                 any_done = true;
             }
@@ -222,28 +222,28 @@ impl Hub {
 
     /// Refuses commands that have waited for room too long. No wait ends while the broker is saturated.
     pub(super) fn refuse_overdue(&mut self, now: Now) {
-        while self.held.next_timeout().is_some_and(|at| at <= now.mono) && !self.broker.is_saturated() {
+        while self.blocked.next_timeout().is_some_and(|at| at <= now.mono) && !self.broker.is_saturated() {
             self.retry(0, false, now);
         }
     }
 
     fn retry(&mut self, at: usize, may_wait: bool, now: Now) -> Retried {
-        let (id, command) = self.held.take(at);
+        let (id, command) = self.blocked.take(at);
         let Some(key) = self.slots.key(id) else {
-            self.held.give_up_place(at);
+            self.blocked.give_up_place(at);
             return Retried::Done;
         };
-        self.slots[key].held = false;
+        self.slots[key].blocked = false;
         let executed = match self.carry_out(key, command, may_wait, now) {
-            Err(later) if may_wait => match self.held.put_back(at, later) {
-                Some(later) => self.hold(key, later, now),
+            Err(later) if may_wait => match self.blocked.put_back(at, later) {
+                Some(later) => self.block(key, later, now),
                 None => {
-                    self.slots[key].held = true;
+                    self.slots[key].blocked = true;
                     return Retried::Stays;
                 }
             },
             done => {
-                self.held.give_up_place(at);
+                self.blocked.give_up_place(at);
                 done.unwrap_or(Executed::Continue)
             }
         };
@@ -268,7 +268,7 @@ impl Hub {
                 break;
             }
             if let Some(slot) = self.paused.take_first().and_then(|id| self.slots.get_mut(id)) {
-                slot.held = false;
+                slot.blocked = false;
                 let id = slot.id;
                 self.resume_reading(id, Executed::Continue, now);
             }
@@ -288,7 +288,7 @@ impl Hub {
         is_large
     }
 
-    /// Handles the input of a connection that is no longer held.
+    /// Handles the input of a connection that is no longer blocked.
     fn resume_reading(&mut self, id: ConnId, executed: Executed, now: Now) {
         self.buffers.note_released();
         self.bound_effects(now);
@@ -301,7 +301,7 @@ impl Hub {
         if goes_on && times_out && !slot.peer.keeps_time() {
             self.deadlines.set(&mut self.slots, key, now.mono.plus_millis(GRACE_MILLIS));
         }
-        if executed == Executed::Continue && goes_on && !self.slots[key].blocked {
+        if executed == Executed::Continue && goes_on && !self.slots[key].awaits_reply {
             self.handle_buffered(key, now);
             self.note_misbehavior(key, now);
         }
@@ -313,13 +313,13 @@ impl Hub {
         }
     }
 
-    /// Discards the held command or the pause of a connection that ends.
+    /// Discards the blocked command or the pause of a connection that ends.
     pub(super) fn forget_waiting(&mut self, key: usize) {
         let slot = &mut self.slots[key];
         self.busy.forget(slot.id);
-        if std::mem::take(&mut slot.held) {
+        if std::mem::take(&mut slot.blocked) {
             self.paused.forget(slot.id);
-            self.held.forget(slot.id);
+            self.blocked.forget(slot.id);
             self.buffers.note_released();
         }
     }

@@ -150,8 +150,9 @@ impl Dispatcher {
         queue.note_topic(*outflow, last);
         // A job may expire while the bridge holds it, and its queue may keep those that expire.
         if *outflow == Outflow::Expired
-            && let Some(Slot { queue, held: Some(held), .. }) = self.job_in_flight(key, *id)
-            && self.enqueue_dead(queue, &held, Reason::Expired, now) == DeadLetter::Enqueued
+            && let Some(Slot { queue, redelivery_copy: Some(redelivery_copy), .. }) =
+                self.job_in_flight(key, *id)
+            && self.enqueue_dead(queue, &redelivery_copy, Reason::Expired, now) == DeadLetter::Enqueued
         {
             return self.settle(key, *id, Outflow::DeadLetter, now);
         }

@@ -17,7 +17,7 @@ use crate::queue::group::{Group, Member};
 use crate::queue::{Discard, Owner, Queue};
 use crate::router::{Route, Sink};
 use crate::session::Outgoing;
-use crate::session::inflight::Held;
+use crate::session::inflight::RedeliveryCopy;
 
 /// The name of a client's memory queue in the status is this prefix, followed by the client ID.
 const MEMORY_PREFIX: &str = "$memory/";
@@ -105,10 +105,10 @@ impl Dispatcher {
 
         let share = self.sessions[session].share();
         // Messages from this sequence number on must wait for older ones in other queues.
-        let held_from = if self.sessions[session].has_older_first(&self.queues) {
+        let blocked_from = if self.sessions[session].has_older_first(&self.queues) {
             0
         } else {
-            share.map_or(Seq::MAX, |share| share.memory_held_from)
+            share.map_or(Seq::MAX, |share| share.memory_blocked_from)
         };
         while let Some(front) = self.queues[queue].front() {
             if self.has_expired(&self.queues[queue], &front.message, &front.options, now.wall) {
@@ -117,7 +117,7 @@ impl Dispatcher {
             }
             let Some(front) = self.queues[queue].next_matched() else { break };
             let takes = self.sessions[session].takes(front.message.size(), self.limits.inflight_bytes_max);
-            if front.seq >= held_from || !takes || !self.sessions[session].takes_copies(&front.options) {
+            if front.seq >= blocked_from || !takes || !self.sessions[session].takes_copies(&front.options) {
                 break;
             }
             // Only the ACL is checked again. A queued message leaves from here, even if new ones on its topic
@@ -142,17 +142,17 @@ impl Dispatcher {
             return;
         };
         let redeliveries = if seq < handed_to { 1 } else { 0 };
-        let held = Held {
+        let redelivery_copy = RedeliveryCopy {
             message: message.clone(),
             options: options.clone(),
             consumer: None,
             redeliveries,
             number: 0,
         };
-        self.budget.add_unsettled(held.memory());
-        let held = Some(Box::new(held));
+        self.budget.add_unsettled(redelivery_copy.memory());
+        let redelivery_copy = Some(Box::new(redelivery_copy));
         let after = self.queues[key].joined(seq);
-        self.send(session, Outgoing { queue, seq, message: &message, options, held, after });
+        self.send(session, Outgoing { queue, seq, message: &message, options, redelivery_copy, after });
     }
 
     /// Frees memory by dropping the oldest quarter of the largest unstored queue, but only if that queue is

@@ -19,7 +19,7 @@ use crate::queue::cache::{Entry, added_memory, entry_memory};
 use crate::queue::overflow::VOLATILE_QUEUE_BYTES_MAX;
 use crate::queue::{Discard, QueueRef};
 use crate::session::Outgoing;
-use crate::session::inflight::Held;
+use crate::session::inflight::RedeliveryCopy;
 
 /// A queue that is only in memory moves to disk when it exceeds the memory for all queues divided by this
 /// number.
@@ -110,7 +110,7 @@ impl Dispatcher {
             queue.joins(seq, step);
         }
 
-        let is_next = queue.cache_len() == 0 && queue.spilled_below(seq) == 0 && seq < session.held_from();
+        let is_next = queue.cache_len() == 0 && queue.spilled_below(seq) == 0 && seq < session.blocked_from();
         if is_next
             && session.takes(message.size(), self.limits.inflight_bytes_max)
             && session.takes_copies(&options)
@@ -118,7 +118,10 @@ impl Dispatcher {
         {
             queue.pass(seq);
             let queue = QueueRef { key: session.queue(), serial: queue.serial() };
-            self.send(key, Outgoing { queue, seq, message, options, held: None, after: CommitPoint::PAST });
+            self.send(
+                key,
+                Outgoing { queue, seq, message, options, redelivery_copy: None, after: CommitPoint::PAST },
+            );
             return;
         }
 
@@ -258,8 +261,8 @@ impl Dispatcher {
         self.stats.dropped_expired += 1;
         let redeliveries = owner.group().map_or(0, |group| self.groups[group].returns(seq));
         let size = message.size();
-        let held = Held { message, options, consumer: None, redeliveries, number: 0 };
-        if self.enqueue_dead(queue, &held, Reason::Expired, now) == DeadLetter::Enqueued {
+        let redelivery_copy = RedeliveryCopy { message, options, consumer: None, redeliveries, number: 0 };
+        if self.enqueue_dead(queue, &redelivery_copy, Reason::Expired, now) == DeadLetter::Enqueued {
             self.queues[key].settle_stored_in(&mut self.journal, seq, size);
         } else {
             self.queues[key].settle_in(&mut self.journal, seq, size);
@@ -293,9 +296,9 @@ impl Dispatcher {
             let queue = &self.queues[own_queue];
             let Some(front) = queue.front() else { break };
 
-            // From `held_from` on, a bridge's messages wait for older ones that are queued for its other
+            // From `blocked_from` on, a bridge's messages wait for older ones that are queued for its other
             // central brokers. The client also needs room in flight for the message and all its copies.
-            let may_leave = front.seq < session.held_from()
+            let may_leave = front.seq < session.blocked_from()
                 && session.takes(front.message.size(), bytes_max)
                 && session.takes_copies(&front.options);
             if !may_leave {
@@ -335,7 +338,7 @@ impl Dispatcher {
             if options.retain && self.sessions[key].was_sent(seq) {
                 self.with_retained(now, |retained, cx| retained.note_repeat(key, message.topic(), cx));
             }
-            self.send(key, Outgoing { queue, seq, message, options, held: None, after });
+            self.send(key, Outgoing { queue, seq, message, options, redelivery_copy: None, after });
         }
 
         self.refill(own_queue);

@@ -10,7 +10,7 @@ use crate::journal::CommitPoint;
 use crate::queue::cache::Entry;
 use crate::queue::{Discard, Owner};
 use crate::session::Outgoing;
-use crate::session::inflight::Held;
+use crate::session::inflight::RedeliveryCopy;
 
 impl Dispatcher {
     /// The number of the queue's messages that consumers or prepared transactions hold.
@@ -21,27 +21,33 @@ impl Dispatcher {
     /// The queue's first message in memory from `seq` on that waits or is delayed.
     pub(crate) fn next_queued(&self, key: QueueKey, seq: Seq) -> Option<Entry> {
         match self.delayed_in_turn(key, seq) {
-            Some((seq, held)) => Some(held.clone().into_entry(seq)),
+            Some((seq, redelivery_copy)) => Some(redelivery_copy.clone().into_entry(seq)),
             None => self.queues[key].next_waiting(seq).cloned(),
         }
     }
 
     /// The queue's first delayed message from `from` on, unless an earlier one waits in memory or in the store.
-    pub(crate) fn delayed_in_turn(&self, key: QueueKey, from: Seq) -> Option<(Seq, &Held)> {
-        let (seq, held) = self.delays.next(key, from)?;
+    pub(crate) fn delayed_in_turn(&self, key: QueueKey, from: Seq) -> Option<(Seq, &RedeliveryCopy)> {
+        let (seq, redelivery_copy) = self.delays.next(key, from)?;
         let queue = &self.queues[key];
         let first_waiting = queue.next_waiting(from).map_or(queue.spilled_from(), |entry| entry.seq);
-        (seq < first_waiting).then_some((seq, held))
+        (seq < first_waiting).then_some((seq, redelivery_copy))
     }
 
     /// Delays a job that a consumer has returned to the named queue `key`.
-    pub(in crate::dispatch) fn delay_job(&mut self, key: QueueKey, seq: Seq, held: Box<Held>, until: Mono) {
-        if self.delays.has_room(key, &held, &self.budget) {
+    pub(in crate::dispatch) fn delay_job(
+        &mut self,
+        key: QueueKey,
+        seq: Seq,
+        redelivery_copy: Box<RedeliveryCopy>,
+        until: Mono,
+    ) {
+        if self.delays.has_room(key, &redelivery_copy, &self.budget) {
             // The cache may be evicted and read again meanwhile.
             self.queues[key].keep_out_of_turn(seq);
-            self.delays.insert(key, seq, held, until, &mut self.timers, &mut self.budget);
+            self.delays.insert(key, seq, redelivery_copy, until, &mut self.timers, &mut self.budget);
         } else {
-            self.put_back(key, held.into_entry(seq));
+            self.put_back(key, redelivery_copy.into_entry(seq));
             self.delays.delay_in_place(key, until, &mut self.timers);
         }
     }
@@ -56,8 +62,8 @@ impl Dispatcher {
     pub(crate) fn end_delay(&mut self, key: QueueKey, seq: Seq, now: Now) {
         if self.owners().is_subscriber(&self.queues[key]) {
             self.delays.make_due(key, seq, &self.budget);
-        } else if let Some(held) = self.take_delayed(key, seq) {
-            self.put_back(key, held.into_entry(seq));
+        } else if let Some(redelivery_copy) = self.take_delayed(key, seq) {
+            self.put_back(key, redelivery_copy.into_entry(seq));
         }
         self.resume_queue(key, now);
     }
@@ -87,16 +93,23 @@ impl Dispatcher {
         key: QueueKey,
         now: Now,
     ) -> bool {
-        while let Some((seq, held)) = self.delays.first_due(key) {
-            if self.has_expired(&self.queues[key], &held.message, &held.options, now.wall) {
+        while let Some((seq, redelivery_copy)) = self.delays.first_due(key) {
+            if self.has_expired(
+                &self.queues[key],
+                &redelivery_copy.message,
+                &redelivery_copy.options,
+                now.wall,
+            ) {
                 self.stats.dropped_expired += 1;
                 self.note_undelivered(key, UndeliveredCause::Expired, 1);
                 self.discard_delayed(key, seq, Discard::Expired);
-            } else if !self.sessions[session].may_receive(&held.message) {
+            } else if !self.sessions[session].may_receive(&redelivery_copy.message) {
                 self.stats.dropped_denied += 1;
                 self.note_undelivered(key, UndeliveredCause::Denied, 1);
                 self.discard_delayed(key, seq, Discard::Denied);
-            } else if self.sessions[session].takes(held.message.size(), self.limits.inflight_bytes_max) {
+            } else if self.sessions[session]
+                .takes(redelivery_copy.message.size(), self.limits.inflight_bytes_max)
+            {
                 self.send_due(session, key, seq);
             } else {
                 return false;
@@ -106,14 +119,21 @@ impl Dispatcher {
     }
 
     fn send_due(&mut self, session: SessionKey, key: QueueKey, seq: Seq) {
-        let Some(held) = self.take_delayed(key, seq) else { return };
-        self.budget.add_unsettled(held.memory());
+        let Some(redelivery_copy) = self.take_delayed(key, seq) else { return };
+        self.budget.add_unsettled(redelivery_copy.memory());
         let queue = self.queues.reference(key);
-        let message = &held.message.clone();
-        let options = held.options.clone();
+        let message = &redelivery_copy.message.clone();
+        let options = redelivery_copy.options.clone();
         self.send(
             session,
-            Outgoing { queue, seq, message, options, held: Some(held), after: CommitPoint::PAST },
+            Outgoing {
+                queue,
+                seq,
+                message,
+                options,
+                redelivery_copy: Some(redelivery_copy),
+                after: CommitPoint::PAST,
+            },
         );
     }
 
@@ -122,14 +142,14 @@ impl Dispatcher {
         // The queue may have waited only for this message. The caller can be in the middle of a publish, so
         // deliveries go on in the next turn.
         let was_held_back = self.delays.holds_back(key);
-        let Some(held) = self.take_delayed(key, seq) else { return false };
+        let Some(redelivery_copy) = self.take_delayed(key, seq) else { return false };
         if was_held_back {
             self.timers.set(Mono(0), Timer::Resume(key));
         }
 
         let queue = &mut self.queues[key];
-        queue.discard_handed_out(&held.message, cause, &mut self.budget);
-        queue.settle_stored_in(&mut self.journal, seq, held.message.size());
+        queue.discard_handed_out(&redelivery_copy.message, cause, &mut self.budget);
+        queue.settle_stored_in(&mut self.journal, seq, redelivery_copy.message.size());
         self.groups.forget_message(queue, seq);
         true
     }
@@ -162,10 +182,10 @@ impl Dispatcher {
 
     fn take_oldest_delayed(&mut self, key: QueueKey) -> Option<Entry> {
         let (seq, _) = self.delays.next(key, 0)?;
-        self.take_delayed(key, seq).map(|held| held.into_entry(seq))
+        self.take_delayed(key, seq).map(|redelivery_copy| redelivery_copy.into_entry(seq))
     }
 
-    fn take_delayed(&mut self, key: QueueKey, seq: Seq) -> Option<Box<Held>> {
+    fn take_delayed(&mut self, key: QueueKey, seq: Seq) -> Option<Box<RedeliveryCopy>> {
         self.delays.take(key, seq, &mut self.timers, &mut self.budget)
     }
 }

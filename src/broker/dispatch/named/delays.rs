@@ -25,7 +25,7 @@ use tidegate_model::{Mono, QueueDef, QueueKey, Seq};
 
 use crate::dispatch::timers::{Timer, Timers};
 use crate::queue::cache::MemoryBudget;
-use crate::session::inflight::Held;
+use crate::session::inflight::RedeliveryCopy;
 
 /// A delay doubles up to this time.
 const DOUBLED_MAX: Duration = Duration::from_secs(60);
@@ -55,8 +55,8 @@ pub(crate) struct Delays {
 #[derive(Debug, Default)]
 struct Delayed {
     /// The messages whose delay lasts, each with its end.
-    waiting: BTreeMap<Seq, (Mono, Box<Held>)>,
-    due: BTreeMap<Seq, Box<Held>>,
+    waiting: BTreeMap<Seq, (Mono, Box<RedeliveryCopy>)>,
+    due: BTreeMap<Seq, Box<RedeliveryCopy>>,
     bytes: usize,
     is_over_share: bool,
     in_place: Option<InPlace>,
@@ -76,30 +76,35 @@ impl Delays {
         &mut self,
         key: QueueKey,
         seq: Seq,
-        held: Box<Held>,
+        redelivery_copy: Box<RedeliveryCopy>,
         until: Mono,
         timers: &mut Timers,
         budget: &mut MemoryBudget,
     ) {
-        let bytes = memory(&held);
+        let bytes = memory(&redelivery_copy);
         budget.add_unsettled(bytes);
         self.bytes += bytes;
         timers.set(until, Timer::DelayEnd(key, seq));
 
         let delayed = self.by_queue.entry(key).or_default();
         delayed.bytes += bytes;
-        delayed.waiting.insert(seq, (until, held));
+        delayed.waiting.insert(seq, (until, redelivery_copy));
         self.review_pause(key, budget);
     }
 
     /// Whether a job may wait here. All messages may take half of the memory for queues. A further quarter is
     /// left to queues within their share, which should not pause for the excess of others.
-    pub(crate) fn has_room(&self, key: QueueKey, held: &Held, budget: &MemoryBudget) -> bool {
+    pub(crate) fn has_room(
+        &self,
+        key: QueueKey,
+        redelivery_copy: &RedeliveryCopy,
+        budget: &MemoryBudget,
+    ) -> bool {
         let quarter = budget.bytes_max() / MEMORY_PART;
         let own = self.by_queue.get(&key);
         let share = quarter / (self.by_queue.len() + usize::from(own.is_none()));
-        let is_within_share = own.map_or(0, |own| own.bytes) + memory(held) <= share;
-        self.bytes + memory(held) <= if is_within_share { 3 * quarter } else { 2 * quarter }
+        let is_within_share = own.map_or(0, |own| own.bytes) + memory(redelivery_copy) <= share;
+        self.bytes + memory(redelivery_copy) <= if is_within_share { 3 * quarter } else { 2 * quarter }
     }
 
     /// Pauses the queue for a job that has returned to it. [`Timer::PauseEnd`] comes at `until` or later.
@@ -126,9 +131,9 @@ impl Delays {
     /// Keeps a message whose timer has come until it is [taken](Self::take).
     pub(super) fn make_due(&mut self, key: QueueKey, seq: Seq, budget: &MemoryBudget) {
         if let Some(delayed) = self.by_queue.get_mut(&key)
-            && let Some((_, held)) = delayed.waiting.remove(&seq)
+            && let Some((_, redelivery_copy)) = delayed.waiting.remove(&seq)
         {
-            delayed.due.insert(seq, held);
+            delayed.due.insert(seq, redelivery_copy);
             self.review_pause(key, budget);
         }
     }
@@ -140,17 +145,17 @@ impl Delays {
         seq: Seq,
         timers: &mut Timers,
         budget: &mut MemoryBudget,
-    ) -> Option<Box<Held>> {
+    ) -> Option<Box<RedeliveryCopy>> {
         let delayed = self.by_queue.get_mut(&key)?;
-        let held = match delayed.waiting.remove(&seq) {
-            Some((until, held)) => {
+        let redelivery_copy = match delayed.waiting.remove(&seq) {
+            Some((until, redelivery_copy)) => {
                 timers.cancel(until, Timer::DelayEnd(key, seq));
-                held
+                redelivery_copy
             }
             None => delayed.due.remove(&seq)?,
         };
 
-        let bytes = memory(&held);
+        let bytes = memory(&redelivery_copy);
         delayed.bytes -= bytes;
         self.bytes -= bytes;
         budget.sub_unsettled(bytes);
@@ -160,7 +165,7 @@ impl Delays {
         } else if delayed.is_over_share {
             self.review_pause(key, budget);
         }
-        Some(held)
+        Some(redelivery_copy)
     }
 
     /// Whether the queue's other messages have to wait: it pauses, or a message is due before them.
@@ -195,15 +200,23 @@ impl Delays {
     }
 
     /// The queue's first message here from the number `from` on.
-    pub(crate) fn next(&self, key: QueueKey, from: Seq) -> Option<(Seq, &Held)> {
+    pub(crate) fn next(&self, key: QueueKey, from: Seq) -> Option<(Seq, &RedeliveryCopy)> {
         let delayed = self.by_queue.get(&key)?;
-        let waiting = delayed.waiting.range(from..).next().map(|(seq, (_, held))| (*seq, &**held));
-        let due = delayed.due.range(from..).next().map(|(seq, held)| (*seq, &**held));
+        let waiting = delayed
+            .waiting
+            .range(from..)
+            .next()
+            .map(|(seq, (_, redelivery_copy))| (*seq, &**redelivery_copy));
+        let due = delayed.due.range(from..).next().map(|(seq, redelivery_copy)| (*seq, &**redelivery_copy));
         waiting.into_iter().chain(due).min_by_key(|(seq, _)| *seq)
     }
 
-    pub(crate) fn first_due(&self, key: QueueKey) -> Option<(Seq, &Held)> {
-        self.by_queue.get(&key)?.due.first_key_value().map(|(seq, held)| (*seq, &**held))
+    pub(crate) fn first_due(&self, key: QueueKey) -> Option<(Seq, &RedeliveryCopy)> {
+        self.by_queue
+            .get(&key)?
+            .due
+            .first_key_value()
+            .map(|(seq, redelivery_copy)| (*seq, &**redelivery_copy))
     }
 
     /// The memory of all delayed messages, as far as it is within the sum of the shares.
@@ -226,8 +239,16 @@ impl Delays {
     pub(crate) fn check(&self, timers: &Timers) -> usize {
         let mut ends = std::collections::BTreeSet::new();
         for (key, delayed) in &self.by_queue {
-            let all = delayed.waiting.values().map(|(_, held)| held).chain(delayed.due.values());
-            assert_eq!(all.map(|held| memory(held)).sum::<usize>(), delayed.bytes, "I4: delayed bytes");
+            let all = delayed
+                .waiting
+                .values()
+                .map(|(_, redelivery_copy)| redelivery_copy)
+                .chain(delayed.due.values());
+            assert_eq!(
+                all.map(|redelivery_copy| memory(redelivery_copy)).sum::<usize>(),
+                delayed.bytes,
+                "I4: delayed bytes"
+            );
             assert!(!delayed.is_empty(), "only a queue with delayed messages has a share");
             assert!(!delayed.is_over_share || !delayed.waiting.is_empty(), "a timer ends each pause");
             ends.extend(delayed.in_place.map(|in_place| (in_place.until, Timer::PauseEnd(*key))));
@@ -259,8 +280,8 @@ impl Delayed {
     }
 }
 
-fn memory(held: &Held) -> usize {
-    ENTRY_BYTES + held.memory()
+fn memory(redelivery_copy: &RedeliveryCopy) -> usize {
+    ENTRY_BYTES + redelivery_copy.memory()
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ impl Dispatcher {
         let mut consumers = HashSet::new();
         let mut groups = Vec::new();
         for slot in oldest_first {
-            let consumer = slot.held.as_ref().and_then(|held| held.consumer);
+            let consumer = slot.redelivery_copy.as_ref().and_then(|redelivery_copy| redelivery_copy.consumer);
             let is_excused = excused.excuses(slot.queue, slot.number());
             let has_failed = !is_excused && consumers.insert((slot.queue.key, consumer));
             let attempt = if has_failed { Attempt::Failed } else { Attempt::Untried };
@@ -88,13 +88,14 @@ impl Dispatcher {
     /// Returns an unacknowledged message to its place in a group's queue, now or after its delay. One that has
     /// failed too often becomes a dead letter. Returns the group, whose deliveries the caller must resume.
     pub(crate) fn give_back(&mut self, slot: Slot, attempt: Attempt, now: Now) -> Option<GroupKey> {
-        let Slot { seq, size, queue: from, held, .. } = slot;
-        let mut held = held?;
-        self.budget.sub_unsettled(held.memory());
+        let Slot { seq, size, queue: from, redelivery_copy, .. } = slot;
+        let mut redelivery_copy = redelivery_copy?;
+        self.budget.sub_unsettled(redelivery_copy.memory());
         let group = self.queues.current(from)?.owner().group();
         self.stats.returned += 1;
-        held.redeliveries = group.map_or(0, |group| self.groups[group].count_return(seq, attempt));
-        let is_dead = self.enqueue_dead(from, &held, Reason::Redeliveries, now) == DeadLetter::Enqueued;
+        redelivery_copy.redeliveries = group.map_or(0, |group| self.groups[group].count_return(seq, attempt));
+        let is_dead =
+            self.enqueue_dead(from, &redelivery_copy, Reason::Redeliveries, now) == DeadLetter::Enqueued;
         let queue = &mut self.queues[from.key];
         if is_dead {
             self.stats.settled_refused += 1;
@@ -102,11 +103,12 @@ impl Dispatcher {
             queue.settle_stored_in(&mut self.journal, seq, size);
             self.groups.forget_message(queue, seq);
         } else if attempt == Attempt::Failed
-            && let Some(delay) = self.groups[group?].def().and_then(|def| delay_after(held.redeliveries, def))
+            && let Some(delay) =
+                self.groups[group?].def().and_then(|def| delay_after(redelivery_copy.redeliveries, def))
         {
-            self.delay_job(from.key, seq, held, now.mono + delay);
+            self.delay_job(from.key, seq, redelivery_copy, now.mono + delay);
         } else {
-            self.put_back(from.key, held.into_entry(seq));
+            self.put_back(from.key, redelivery_copy.into_entry(seq));
         }
         group
     }

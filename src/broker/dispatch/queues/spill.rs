@@ -98,7 +98,7 @@ fn deliveries_in_flight(
     let mut not_stored = Vec::new();
     for (session_key, session) in sessions.iter().filter(|(key, _)| may_hold(*key)) {
         for slot in session.inflight().iter().filter(|slot| slot.queue == queue_ref) {
-            let Some(kept) = &slot.held else {
+            let Some(kept) = &slot.redelivery_copy else {
                 not_stored.push((session_key, slot.id, slot.seq, 0));
                 continue;
             };

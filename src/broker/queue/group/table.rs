@@ -195,7 +195,7 @@ impl Groups {
     /// Frees the room of an ended delivery in its consumer's window.
     #[inline]
     pub(crate) fn free_consumer(&mut self, session: SessionKey, slot: &Slot, queues: &Queues) {
-        if let Some(id) = slot.held.as_ref().and_then(|held| held.consumer)
+        if let Some(id) = slot.redelivery_copy.as_ref().and_then(|redelivery_copy| redelivery_copy.consumer)
             && let Some(key) = queues.group_of(slot.queue)
             && let Some(consumer) = self.table[key].consumer_mut(session, id)
         {

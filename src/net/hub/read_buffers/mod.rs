@@ -4,24 +4,24 @@
 //! the packet's own buffer, which becomes the message. After two large packets of the same length the next
 //! one is expected to match, and is read at once into a buffer of that length.
 //!
-//! Reservations get the same half of the read buffers as [held](super::held) commands. With more, a packet would
+//! Reservations get the same half of the read buffers as [blocked](super::blocked) commands. With more, a packet would
 //! be read only to find no memory to wait in: it would be rejected at a full queue, or overfill the store's queue.
 //!
 //! A STOMP frame without `content-length` is *open-ended*: only its last byte tells its length. It is read in
 //! usual portions into a buffer that grows. A large one reserves room for the longest frame. If reservations
 //! grew instead, many such frames could fill the memory while none of them is complete. A frame whose command is
-//! held keeps only its length.
+//! blocked keeps only its length.
 //!
 //! Invariant: `bytes` is the capacity of all buffers, those that are lent included. Bounds:
 //! `read_buffers_bytes_max`, and one spare buffer of at most [`EXPECTED_BYTES_MAX`].
 
 mod reservations;
 
-use tidegate_model::limits::{HELD_COMMANDS_PART, SMALL_PACKETS_PART};
+use tidegate_model::limits::{BLOCKED_COMMANDS_PART, SMALL_PACKETS_PART};
 use tidegate_model::{ConnId, Mono};
 
+use super::blocked::WaitReason;
 use super::connections::{Connections, Slot};
-use super::held::WaitReason;
 use crate::traffic::Traffic;
 use reservations::{Reservations, Stage};
 
@@ -151,7 +151,7 @@ pub(super) struct ReadBuffers {
     /// What an open-ended frame reserves.
     open_ended_bytes_max: usize,
     reservations: Reservations,
-    /// Whether reservations or held commands have changed since the waiting packets were last reviewed.
+    /// Whether reservations or blocked commands have changed since the waiting packets were last reviewed.
     has_changed: bool,
     /// A buffer for the next large packet.
     spare: Vec<u8>,
@@ -159,7 +159,7 @@ pub(super) struct ReadBuffers {
 
 impl ReadBuffers {
     pub(super) fn new(bytes_max: u64, frame_bytes_max: u64) -> Self {
-        let reservations = Reservations::new(bytes_max / HELD_COMMANDS_PART);
+        let reservations = Reservations::new(bytes_max / BLOCKED_COMMANDS_PART);
         let open_ended_bytes_max = frame_bytes_max.min(bytes_max) as usize;
         Self {
             bytes: 0,
@@ -307,15 +307,15 @@ impl ReadBuffers {
         traffic: &mut Traffic,
         now: Mono,
     ) {
-        let Slot { id, ref input, ending, held, .. } = slots[key];
+        let Slot { id, ref input, ending, blocked, .. } = slots[key];
         let arrived = input.partial.len();
         let bytes = if input.is_open_ended { self.open_ended_bytes(&slots[key]) } else { input.need };
         let unallocated = bytes.saturating_sub(input.partial.capacity());
         let is_large = arrived > 0 && !ending && self.needs_reservation(bytes);
         match (input.reserved, is_large) {
             (Reserved::No, false) | (Reserved::Waiting, true) => return,
-            // The packet is complete, and its command is held.
-            (Reserved::Yes, _) if held => return,
+            // The packet is complete, and its command is blocked.
+            (Reserved::Yes, _) if blocked => return,
             (Reserved::Yes, true) if self.reservations.note_progress(id, bytes, arrived, now) => {
                 return self.reservations.set_unallocated(id, unallocated);
             }
@@ -364,9 +364,9 @@ impl ReadBuffers {
         self.grant_waiting(slots, now);
     }
 
-    /// Sets the connection's reservation, if it has one, to the `bytes` of its command, which is now held for
+    /// Sets the connection's reservation, if it has one, to the `bytes` of its command, which is now blocked for
     /// `reason`.
-    pub(super) fn note_held(
+    pub(super) fn note_blocked(
         &mut self,
         slots: &mut Connections,
         key: usize,
@@ -382,7 +382,7 @@ impl ReadBuffers {
         self.grant_waiting(slots, now);
     }
 
-    /// Notes that a command is no longer held.
+    /// Notes that a command is no longer blocked.
     pub(super) fn note_released(&mut self) {
         self.has_changed = true;
     }

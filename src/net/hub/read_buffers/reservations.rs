@@ -11,7 +11,7 @@
 //! for other queues: it passes the waiters that would only be parked too, and alone it may exceed the limit.
 //! While the store is behind, no packet passes, since it would have to wait for the store too.
 //!
-//! Bounds: reservations by `bytes_max`, or else one packet beside the parked ones, which `held` bounds; waiters by
+//! Bounds: reservations by `bytes_max`, or else one packet beside the parked ones, which `blocked` bounds; waiters by
 //! the number of connections.
 
 use std::collections::{BTreeMap, VecDeque};

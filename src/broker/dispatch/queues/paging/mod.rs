@@ -46,10 +46,10 @@ impl Dispatcher {
     fn refill_spilled(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
         // What waits for older messages in other queues need not be in memory yet.
-        let is_held = |session: SessionKey| self.sessions[session].held_from() <= queue.spilled_from();
-        let is_held = matches!(queue.owner(), Owner::Session(session) if is_held(session));
+        let is_blocked = |session: SessionKey| self.sessions[session].blocked_from() <= queue.spilled_from();
+        let is_blocked = matches!(queue.owner(), Owner::Session(session) if is_blocked(session));
         let (page, is_awaited) = self.next_page(key);
-        if queue.cache_len() == 0 && is_awaited && !is_held {
+        if queue.cache_len() == 0 && is_awaited && !is_blocked {
             return self.request_load(key);
         }
         // Reading ahead spares a consumer that drains a backlog the wait for the disk.

@@ -110,7 +110,7 @@ fn many_publishers_are_served_in_turn_and_from_memory() {
             let (taken, turn) = read(&mut rig, publisher.id, &publisher.left);
             publisher.left.drain(..taken);
             publisher.waits = turn == Turn::Blocked;
-            assert!(rig.hub.buffered().1 + rig.hub.held.bytes_for_consumers() <= BUFFERS);
+            assert!(rig.hub.buffered().1 + rig.hub.blocked.bytes_for_consumers() <= BUFFERS);
         }
         // The subscriber takes a few in each round.
         arrived.extend(rig.take(subscriber));

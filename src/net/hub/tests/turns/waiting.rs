@@ -126,7 +126,7 @@ fn answers_of_connections_that_have_ended_count_until_nobody_may_be_read() {
         !rig.hub.answers_are_full()
     });
     assert!((10..100).contains(&visits.count()));
-    assert!(rig.hub.held.is_empty() && rig.hub.paused.is_empty());
+    assert!(rig.hub.blocked.is_empty() && rig.hub.paused.is_empty());
     rig.commit();
     assert_eq!(rig.hub.broker().answers_memory(), 0);
 }
@@ -207,7 +207,7 @@ fn a_publisher_that_need_not_wait_for_a_consumer_still_waits_for_room() {
     // as there may be.
     let message = publish("t", &[7; 20 << 10], 1, 1);
     assert_eq!([first, second].map(|id| rig.receive(id, &message)), [Turn::Blocked; 2]);
-    assert_eq!((rig.hub.held.for_consumers(), rig.hub.waiting_for_room()), (1, 1));
+    assert_eq!((rig.hub.blocked.for_consumers(), rig.hub.waiting_for_room()), (1, 1));
     for id in [1, 2] {
         rig.receive(consumer, &puback(id));
     }

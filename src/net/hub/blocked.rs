@@ -5,14 +5,14 @@
 //! it.
 //!
 //! Invariants: a connection has at most one command here. Those that wait for room stand first, in the order
-//! of their timeouts; the others follow in order of arrival. Bound: [`HeldCommands::fits`].
+//! of their timeouts; the others follow in order of arrival. Bound: [`BlockedCommands::fits`].
 
 use std::collections::VecDeque;
 
 use tidegate_broker::NotNow;
 use tidegate_broker::queue::flow_control::Wait;
 use tidegate_model::api::TransactionAction;
-use tidegate_model::limits::HELD_COMMANDS_PART;
+use tidegate_model::limits::BLOCKED_COMMANDS_PART;
 use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Mono};
 
 /// What a command waits for.
@@ -23,17 +23,17 @@ pub(super) enum WaitReason {
 }
 
 #[derive(Debug)]
-struct HeldCommand {
+struct BlockedCommand {
     id: ConnId,
     command: Box<ClientCommand>,
     bytes: u64,
     reason: WaitReason,
 }
 
-/// The held commands. A position is valid until the next change.
+/// The blocked commands. A position is valid until the next change.
 #[derive(Debug, Default)]
-pub(super) struct HeldCommands {
-    list: VecDeque<HeldCommand>,
+pub(super) struct BlockedCommands {
+    list: VecDeque<BlockedCommand>,
     /// The number of commands that wait for room. They are at the front of `list`.
     for_room: usize,
     bytes_for_room: u64,
@@ -50,7 +50,7 @@ pub(super) struct HeldCommands {
     has_more: bool,
 }
 
-impl HeldCommands {
+impl BlockedCommands {
     pub(super) fn new(buffers_bytes_max: u64) -> Self {
         Self { buffers_bytes_max, ..Self::default() }
     }
@@ -73,16 +73,16 @@ impl HeldCommands {
 
     /// The messages that wait for room.
     pub(super) fn messages_for_room(&self) -> impl Iterator<Item = &Message> {
-        self.list.iter().take(self.for_room).filter_map(|held| match &*held.command {
+        self.list.iter().take(self.for_room).filter_map(|blocked| match &*blocked.command {
             ClientCommand::Publish(request) => Some(&request.message),
             ClientCommand::Act { action: TransactionAction::Publish(message), .. } => Some(message),
             _ => None,
         })
     }
 
-    /// What the connection's command waits for, if one is held.
+    /// What the connection's command waits for, if one is blocked.
     pub(super) fn reason_of(&self, id: ConnId) -> Option<&WaitReason> {
-        self.list.iter().find(|held| held.id == id).map(|held| &held.reason)
+        self.list.iter().find(|blocked| blocked.id == id).map(|blocked| &blocked.reason)
     }
 
     /// Whether one more command of `bytes` may wait, beside `buffered` bytes in read buffers.
@@ -91,10 +91,11 @@ impl HeldCommands {
             WaitReason::Room { .. } => (self.bytes_for_room + bytes, 0),
             WaitReason::Consumer(_) => (self.bytes_for_consumers + bytes, self.bytes_for_room),
         };
-        own <= self.buffers_bytes_max / HELD_COMMANDS_PART && buffered + other + own <= self.buffers_bytes_max
+        own <= self.buffers_bytes_max / BLOCKED_COMMANDS_PART
+            && buffered + other + own <= self.buffers_bytes_max
     }
 
-    /// Holds a command that uses `bytes` of memory. `room_made` is the current value of that counter of the
+    /// Blocks a command that uses `bytes` of memory. `room_made` is the current value of that counter of the
     /// broker.
     pub(super) fn add(
         &mut self,
@@ -112,7 +113,7 @@ impl HeldCommands {
             at = self.for_room;
             self.for_room += 1;
         }
-        self.list.insert(at, HeldCommand { id, command, bytes, reason });
+        self.list.insert(at, BlockedCommand { id, command, bytes, reason });
         *self.bytes_of(at) += bytes;
     }
 
@@ -124,15 +125,15 @@ impl HeldCommands {
     /// [`give_up_place`](Self::give_up_place).
     pub(super) fn take(&mut self, at: usize) -> (ConnId, ClientCommand) {
         *self.bytes_of(at) -= self.list[at].bytes;
-        let held = &mut self.list[at];
-        (held.id, std::mem::replace(&mut *held.command, ClientCommand::Lost))
+        let blocked = &mut self.list[at];
+        (blocked.id, std::mem::replace(&mut *blocked.command, ClientCommand::Lost))
     }
 
     /// Holds a retried command again. It keeps its position if it waits for the same reason as before.
     /// Otherwise it is removed and returned.
     pub(super) fn put_back(&mut self, at: usize, later: NotNow) -> Option<NotNow> {
-        let held = &mut self.list[at];
-        match (&mut held.reason, &later.consumer) {
+        let blocked = &mut self.list[at];
+        match (&mut blocked.reason, &later.consumer) {
             (WaitReason::Room { .. }, None) => self.next = at + 1,
             (WaitReason::Consumer(wait), Some(new)) => *wait = wait.renewed(new),
             _ => {
@@ -140,7 +141,7 @@ impl HeldCommands {
                 return Some(later);
             }
         }
-        held.command = later.command;
+        blocked.command = later.command;
         *self.bytes_of(at) += self.list[at].bytes;
         None
     }
@@ -159,7 +160,7 @@ impl HeldCommands {
 
     /// Discards the command of a connection that ends.
     pub(super) fn forget(&mut self, id: ConnId) {
-        if let Some(at) = self.list.iter().position(|held| held.id == id) {
+        if let Some(at) = self.list.iter().position(|blocked| blocked.id == id) {
             self.take(at);
             self.give_up_place(at);
         }
@@ -218,13 +219,13 @@ impl HeldCommands {
     pub(super) fn for_consumer(&self, nth: usize) -> Option<(usize, ConnId, &Wait)> {
         let at = self.for_room + nth;
         match self.list.get(at)? {
-            HeldCommand { id, reason: WaitReason::Consumer(wait), .. } => Some((at, *id, wait)),
-            HeldCommand { reason: WaitReason::Room { .. }, .. } => None,
+            BlockedCommand { id, reason: WaitReason::Consumer(wait), .. } => Some((at, *id, wait)),
+            BlockedCommand { reason: WaitReason::Room { .. }, .. } => None,
         }
     }
 }
 
-/// The memory of a command while it is held.
+/// The memory of a command while it is blocked.
 pub(super) fn memory(command: &ClientCommand) -> u64 {
     match command {
         ClientCommand::Publish(request) | ClientCommand::Link(LinkCommand::Replay { request, .. }) => {
@@ -241,41 +242,47 @@ mod tests {
     use super::*;
 
     /// Connections 1 to 3 wait for room, with 10 bytes each, until the time of their number.
-    fn three() -> HeldCommands {
-        let mut held = HeldCommands::new(80);
+    fn three() -> BlockedCommands {
+        let mut blocked = BlockedCommands::new(80);
         for id in 1..=3 {
-            held.add(ConnId(id), Box::new(ClientCommand::Lost), 10, WaitReason::Room { until: Mono(id) }, 0);
+            blocked.add(
+                ConnId(id),
+                Box::new(ClientCommand::Lost),
+                10,
+                WaitReason::Room { until: Mono(id) },
+                0,
+            );
         }
-        held
+        blocked
     }
 
     /// Retries the next command, which finds no room.
-    fn retry(held: &mut HeldCommands) -> u64 {
-        let at = held.next_for_room();
-        let (id, command) = held.take(at);
-        assert!(held.put_back(at, NotNow { command: Box::new(command), consumer: None }).is_none());
+    fn retry(blocked: &mut BlockedCommands) -> u64 {
+        let at = blocked.next_for_room();
+        let (id, command) = blocked.take(at);
+        assert!(blocked.put_back(at, NotNow { command: Box::new(command), consumer: None }).is_none());
         id.0
     }
 
     #[test]
     fn a_new_round_goes_on_where_the_last_one_stopped() {
-        let mut held = three();
-        held.note_room(0);
-        assert!(!held.has_untried());
-        held.note_room(1);
-        assert_eq!(retry(&mut held), 1);
-        held.note_room(2);
-        assert_eq!([(); 3].map(|()| retry(&mut held)), [2, 3, 1]);
-        assert!(!held.has_untried());
+        let mut blocked = three();
+        blocked.note_room(0);
+        assert!(!blocked.has_untried());
+        blocked.note_room(1);
+        assert_eq!(retry(&mut blocked), 1);
+        blocked.note_room(2);
+        assert_eq!([(); 3].map(|()| retry(&mut blocked)), [2, 3, 1]);
+        assert!(!blocked.has_untried());
     }
 
     #[test]
     fn a_connection_that_ends_frees_its_memory_and_its_timeout() {
-        let mut held = three();
+        let mut blocked = three();
         let room = WaitReason::Room { until: Mono(9) };
-        assert!(held.fits(&room, 10, 0) && !held.fits(&room, 20, 0) && !held.fits(&room, 10, 41));
-        held.forget(ConnId(1));
-        assert!(held.fits(&room, 20, 0));
-        assert_eq!((held.for_room(), held.next_timeout()), (2, Some(Mono(2))));
+        assert!(blocked.fits(&room, 10, 0) && !blocked.fits(&room, 20, 0) && !blocked.fits(&room, 10, 41));
+        blocked.forget(ConnId(1));
+        assert!(blocked.fits(&room, 20, 0));
+        assert_eq!((blocked.for_room(), blocked.next_timeout()), (2, Some(Mono(2))));
     }
 }
