@@ -97,7 +97,7 @@ impl Broker {
 
 fn transaction_status(transaction: &Transaction) -> OpenTransactionStatus {
     let in_memory = transaction.actions.iter().filter(|action| matches!(action, Action::Publish(_))).count();
-    let spilled = transaction.spill.as_ref().map_or(0, |spill| spill.messages);
+    let spilled = transaction.staged.as_ref().map_or(0, |spill| spill.messages);
     OpenTransactionStatus {
         publishes: (in_memory + spilled) as u64,
         settles: (transaction.actions.len() - in_memory) as u64,

@@ -70,7 +70,9 @@ impl Broker {
                 Space::Session => owners.session(&mut self.dispatcher, text(space, &key)?, &value)?,
                 Space::Group => owners.group(&mut self.dispatcher, text(space, &key)?, &value)?,
                 Space::NamedQueue => owners.named_queue(&mut self.dispatcher, text(space, &key)?, &value)?,
-                Space::Moving => self.transactions.restore_move(&mut self.dispatcher, &key, &value, find)?,
+                Space::Moving => {
+                    self.transactions.restore_applying(&mut self.dispatcher, &key, &value, find)?
+                }
                 Space::Prepared => {
                     self.transactions.restore_prepared(&mut self.dispatcher, &key, &value, find, now)?
                 }

@@ -100,7 +100,7 @@ fn broken_transactions(rows: &[Row], queues: &Queues, salvage: &Salvage) -> BTre
     let is_broken = |number: u32, space: Space, value: &[u8]| match (space, read_part(value)) {
         // A checkpoint has the decision, and the write-ahead log has lost its effects.
         (Space::Decided, _) => true,
-        (_, Ok(StoredPart::Spill(queue, _))) => {
+        (_, Ok(StoredPart::Staged(queue, _))) => {
             let may_lack_end =
                 salvage.prepared_later.contains(&number) && !salvage.continued.contains(&queue);
             may_lack_end || queues.get(&queue).is_none_or(|found| found.messages + 1 != found.tail)

@@ -30,7 +30,7 @@ pub(crate) enum StoredPart {
     /// A delivery to settle: the code of its settlement, and the message with its queue and sequence number.
     Settle(u8, QueueId, Seq, RedeliveryCopy),
     /// A queue of messages to publish, with samples of them that have no payloads.
-    Spill(QueueId, Vec<Message>),
+    Staged(QueueId, Vec<Message>),
 }
 
 /// The key of a part; part 0 is the head.
@@ -87,7 +87,7 @@ pub(crate) fn dequeue_row(queue: QueueId, seq: Seq, how: u8, redelivery_copy: &R
 }
 
 /// Encodes messages that a transaction publishes from a queue of its own, and `samples` of them.
-pub(crate) fn spill_row(queue: QueueId, samples: &[Message]) -> Box<[u8]> {
+pub(crate) fn staged_row(queue: QueueId, samples: &[Message]) -> Box<[u8]> {
     let mut out = vec![VERSION, PUBLISHES_QUEUE];
     put_varint(&mut out, u64::from(queue.0));
     for sample in samples {
@@ -99,7 +99,7 @@ pub(crate) fn spill_row(queue: QueueId, samples: &[Message]) -> Box<[u8]> {
     out.into()
 }
 
-/// Reads what [`publish_row`], [`dequeue_row`] or [`spill_row`] wrote.
+/// Reads what [`publish_row`], [`dequeue_row`] or [`staged_row`] wrote.
 ///
 /// # Errors
 /// [`BadRow`] if the bytes are malformed.
@@ -126,7 +126,7 @@ pub(crate) fn read_part(value: &[u8]) -> Result<StoredPart, BadRow> {
                 samples.push(message(record)?);
                 input = rest;
             }
-            Ok(StoredPart::Spill(queue, samples))
+            Ok(StoredPart::Staged(queue, samples))
         }
         _ => Err(BadRow("transaction's part")),
     }

@@ -8,7 +8,7 @@ use tidegate_model::memory::heap_bytes;
 use tidegate_model::{ConnId, DeliveryId, Message, MessageHead, PublishOutcome, QueueId, Seq};
 
 use super::Session;
-use super::prepared_rows::spill_row;
+use super::prepared_rows::staged_row;
 use crate::dispatch::publish::demand::Demand;
 use crate::queue::QueueRef;
 use crate::queue::group::table::Groups;
@@ -86,7 +86,7 @@ impl Settlement {
 /// Memory of an action beside its message, in bytes.
 pub(crate) const ACTION_OVERHEAD_BYTES: u64 = 96;
 
-/// The most topics of a spill that are routed again at the commit.
+/// The most topics of a staged part that are routed again at the commit.
 pub(crate) const PLANNED_TOPICS_MAX: usize = 8;
 
 /// An open transaction.
@@ -96,7 +96,7 @@ pub struct Transaction {
     /// The bytes of memory that the transaction uses.
     pub(crate) bytes: u64,
     /// The later messages, which did not fit into memory.
-    pub(crate) spill: Option<Box<Spill>>,
+    pub(crate) staged: Option<Box<Staged>>,
     /// Why an action was refused. The transaction can then never be committed, since it would be incomplete.
     pub(crate) refused: Option<TransactOutcome>,
     /// The named queues that the messages are for, as far as they existed when those were sent.
@@ -120,7 +120,7 @@ impl Transaction {
             Action::Settle { .. } => false,
         };
         if self.actions.iter().any(is_denied)
-            || self.spill.as_ref().is_some_and(|spill| !spill.is_allowed(rights))
+            || self.staged.as_ref().is_some_and(|staged| !staged.is_allowed(rights))
         {
             self.refused.get_or_insert(TransactOutcome::Refused(PublishOutcome::NotAuthorized));
         }
@@ -129,7 +129,7 @@ impl Transaction {
 
 /// The part of an open transaction that is in the store.
 #[derive(Debug)]
-pub(crate) struct Spill {
+pub(crate) struct Staged {
     pub(crate) queue: QueueId,
     pub(crate) messages: usize,
     /// The total size of the messages.
@@ -149,14 +149,14 @@ pub(crate) struct Spill {
     pub(crate) has_unknown_topics: bool,
 }
 
-/// Memory of one of a spill's further topics, in bytes.
+/// Memory of one of a staged part's further topics, in bytes.
 fn topic_memory(topic: &str) -> u64 {
     // Its place in a tree whose nodes may be half empty.
     (heap_bytes(topic.len()) + 48) as u64
 }
 
-impl Spill {
-    /// `samples` come from the stored [`row`](Self::row), and are empty for a new spill.
+impl Staged {
+    /// `samples` come from the stored [`row`](Self::row), and are empty for a new staged part.
     pub(crate) fn new(queue: QueueId, messages: usize, bytes: u64, mut samples: Vec<Message>) -> Self {
         let has_unknown_topics = samples.len() == PLANNED_TOPICS_MAX;
         let further = samples.split_off(samples.len().min(PLANNED_TOPICS_MAX));
@@ -197,12 +197,12 @@ impl Spill {
         self.topics.iter().any(|sample| sample.topic() == topic) || self.further_topics.contains(topic)
     }
 
-    /// Whether all topics of the spill are known, and `rights` allow publishing to each.
+    /// Whether all topics of the staged part are known, and `rights` allow publishing to each.
     pub(crate) fn is_allowed(&self, rights: &Rights) -> bool {
         !self.has_unknown_topics && self.known_topics().all(|topic| rights.write(topic).allowed)
     }
 
-    /// Adds to `holds` the named queues that the spill may have messages for.
+    /// Adds to `holds` the named queues that the staged part may have messages for.
     pub(crate) fn hold_queues(&self, groups: &Groups, holds: &mut QueueHolds) {
         if self.has_unknown_topics {
             groups.hold_all(holds);
@@ -216,7 +216,7 @@ impl Spill {
         self.topics.iter().map(Message::topic).chain(self.further_topics.iter().map(|topic| &**topic))
     }
 
-    /// Encodes the spill as a part of a prepared transaction. A stored list may be cut at
+    /// Encodes the staged part as a part of a prepared transaction. A stored list may be cut at
     /// [`PLANNED_TOPICS_MAX`] samples, so exactly that many means that there may be more topics. A complete
     /// list of that length repeats its first sample.
     pub(crate) fn row(&self) -> Box<[u8]> {
@@ -229,10 +229,10 @@ impl Spill {
                 samples.push(samples[0].clone());
             }
         }
-        spill_row(self.queue, &samples)
+        staged_row(self.queue, &samples)
     }
 
-    /// The memory of the spill's lists of topics, in bytes.
+    /// The memory of the staged part's lists of topics, in bytes.
     pub(crate) fn memory(&self) -> u64 {
         self.further_bytes + self.topics.iter().map(|sample| sample.memory() as u64).sum::<u64>()
     }

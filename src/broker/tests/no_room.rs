@@ -47,7 +47,7 @@ fn with_transaction_on_disk() -> (Rig, ConnId, Vec<String>) {
     for text in &texts {
         rig.act_publish(conn, T, QUEUE, text);
     }
-    assert_eq!(rig.spilled_transactions(), 1);
+    assert_eq!(rig.staged_transactions(), 1);
     (rig, conn, texts)
 }
 
@@ -83,7 +83,7 @@ fn a_transaction_on_a_full_disk_takes_no_further_message_and_fails_whole() {
 
     set_capacity(&mut rig, Capacity::Free);
     assert_eq!(rig.commit_transaction(conn, T), TransactOutcome::LimitExceeded);
-    assert_eq!((rig.queue(QUEUE).messages, rig.spilled_transactions()), (1, 0));
+    assert_eq!((rig.queue(QUEUE).messages, rig.staged_transactions()), (1, 0));
 }
 
 #[test]
@@ -163,5 +163,5 @@ fn the_topics_of_a_transaction_on_the_disk_count_against_the_memory_for_transact
     assert!(rig.broker.transactions.memory_bytes() <= 1024);
 
     assert_eq!(rig.commit_transaction(conn, T), TransactOutcome::LimitExceeded);
-    assert_eq!(rig.spilled_transactions(), 0);
+    assert_eq!(rig.staged_transactions(), 0);
 }

@@ -167,7 +167,7 @@ fn a_crash_at_any_point_leaves_the_whole_or_nothing() {
             let (jobs, other) = found(&mut rig);
             let case = format!("commit {commit}, step {step}, {durable} durable, {bytes_max} B in memory");
             assert_eq!(
-                rig.spilled_transactions(),
+                rig.staged_transactions(),
                 usize::from(listed && bytes_max == 1),
                 "{case}: in the store"
             );

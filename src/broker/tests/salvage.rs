@@ -126,7 +126,7 @@ fn a_committed_transaction_whose_queue_is_gone_is_forgotten() {
     let mut rig = with_delivery();
     store_move(&mut rig, 1);
     rig.kill_and_restart(1);
-    assert_eq!((rig.store.durable.rows_of(Space::Moving), rig.spilled_transactions()), (0, 0));
+    assert_eq!((rig.store.durable.rows_of(Space::Moving), rig.staged_transactions()), (0, 0));
     let (conn, _) = rig.durable("a");
     assert_eq!(rig.payloads(conn), ["x"]);
 }

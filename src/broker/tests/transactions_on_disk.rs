@@ -22,7 +22,7 @@ fn text(n: usize) -> String {
 }
 
 impl Rig {
-    pub(super) fn spilled_transactions(&self) -> usize {
+    pub(super) fn staged_transactions(&self) -> usize {
         self.broker.transactions.stored_queues(&self.broker.dispatcher.sessions)
     }
 
@@ -48,11 +48,11 @@ fn what_does_not_fit_in_memory_waits_in_the_store_and_arrives_in_order_after_one
     rig.act(worker, T, TransactionAction::Settle(sent[0].id.unwrap()));
     rig.act_many(worker, 700);
     assert!(rig.store_bytes_in_memory() <= 2048);
-    assert_eq!(rig.spilled_transactions(), 1);
+    assert_eq!(rig.staged_transactions(), 1);
     assert_eq!(rig.queue(QUEUE).messages, 1);
     assert_eq!(rig.commit_transaction(worker, T), TransactOutcome::Done);
     assert_eq!(rig.drain(worker), (0..700).map(text).collect::<Vec<_>>());
-    assert_eq!((rig.spilled_transactions(), rig.store_bytes_in_memory()), (0, 0));
+    assert_eq!((rig.staged_transactions(), rig.store_bytes_in_memory()), (0, 0));
     assert_eq!(rig.store.applied.rows_of(Space::Moving), 0);
     assert_eq!(rig.queue(QUEUE).messages, 0);
 }
@@ -85,7 +85,7 @@ fn small_messages_for_many_subscribers_never_make_a_batch_that_the_wal_cannot_ta
     let mut before = stored(&rig);
     rig.auto = false;
     rig.send(publisher, ClientCommand::Commit { tag: ReplyTag(9), transaction: T });
-    while rig.spilled_transactions() > 0 || before < 50 * 400 {
+    while rig.staged_transactions() > 0 || before < 50 * 400 {
         let places = stored(&rig) - before;
         assert!(places * 16 <= 64 << 10, "{places} places in one batch");
         before += places;
@@ -118,7 +118,7 @@ fn what_is_not_committed_leaves_nothing_in_the_store() {
         let publisher = rig.transient("p");
         rig.begin(publisher, T);
         rig.act_many(publisher, 10);
-        assert_eq!(rig.spilled_transactions(), 1);
+        assert_eq!(rig.staged_transactions(), 1);
         match end {
             0 => {
                 let abort = ClientCommand::Abort { tag: ReplyTag(1), transaction: T };
@@ -127,7 +127,7 @@ fn what_is_not_committed_leaves_nothing_in_the_store() {
             1 => rig.lose(publisher),
             _ => rig.kill_and_restart(1),
         }
-        assert_eq!(rig.spilled_transactions(), 0);
+        assert_eq!(rig.staged_transactions(), 0);
         assert_eq!(rig.store.applied.queues.len(), rig.broker.queues().filter(|q| q.id.is_some()).count());
         assert!(!rig.broker.queues().any(|queue| queue.messages > 0));
     }
@@ -158,7 +158,7 @@ fn a_kill_at_any_point_of_a_commit_leaves_all_or_nothing_in_order() {
             expected.extend((0..600).map(text));
         }
         assert_eq!(rig.drain(worker), expected, "after {survives} steps");
-        assert_eq!(rig.spilled_transactions(), 0);
+        assert_eq!(rig.staged_transactions(), 0);
     }
 }
 
@@ -230,7 +230,7 @@ fn the_part_in_the_store_is_bounded_for_one_and_for_all() {
     assert_eq!(rig.commit_transaction(a, T), TransactOutcome::Done);
     assert_eq!(rig.queue(QUEUE).messages, one);
     rig.goodbye(b);
-    assert_eq!(rig.spilled_transactions(), 0);
+    assert_eq!(rig.staged_transactions(), 0);
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn what_is_prepared_stays_in_the_store_across_restarts_and_arrives_in_order_when
         for _ in 0..2 {
             let status = rig.broker.prepared_transactions().next().unwrap();
             assert_eq!(
-                (status.publishes, rig.spilled_transactions(), rig.store_bytes_in_memory() < 2048),
+                (status.publishes, rig.staged_transactions(), rig.store_bytes_in_memory() < 2048),
                 (700, 1, true)
             );
             assert!(!rig.broker.queues().any(|queue| queue.messages > 0), "out of sight");
@@ -291,7 +291,7 @@ fn what_is_prepared_stays_in_the_store_across_restarts_and_arrives_in_order_when
         }
         let worker = rig.worker("w");
         assert_eq!(rig.drain(worker), (0..700).map(text).collect::<Vec<_>>());
-        assert_eq!((rig.spilled_transactions(), rig.store_bytes_in_memory()), (0, 0));
+        assert_eq!((rig.staged_transactions(), rig.store_bytes_in_memory()), (0, 0));
         let left = |space| rig.store.applied.rows_of(space);
         assert_eq!((left(Space::Prepared), left(Space::Moving)), (0, 0));
     }
@@ -310,7 +310,7 @@ fn what_is_prepared_and_rolled_back_or_refused_leaves_nothing_in_the_store() {
         }
         let manager = rig.transient("m");
         assert_eq!(rig.transact(manager, decide(false)), TransactOutcome::Done);
-        assert_eq!((rig.spilled_transactions(), rig.store_bytes_in_memory()), (0, 0));
+        assert_eq!((rig.staged_transactions(), rig.store_bytes_in_memory()), (0, 0));
         assert_eq!(rig.store.applied.queues.len(), rig.broker.queues().filter(|q| q.id.is_some()).count());
         assert_eq!(rig.store.applied.rows_of(Space::Prepared), 0);
     }

@@ -24,7 +24,7 @@ impl Broker {
         self.transactions.prepared.open.iter().map(|(xid, prepared)| {
             let publishes = prepared.parts.iter().filter(|part| matches!(part, Part::Publish(_))).count();
             let settles = prepared.parts.len() - publishes;
-            let publishes = publishes + prepared.spill.as_ref().map_or(0, |spill| spill.messages);
+            let publishes = publishes + prepared.staged.as_ref().map_or(0, |staged| staged.messages);
             PreparedStatus { xid: xid.clone(), since: prepared.since, publishes, settles }
         })
     }

@@ -1,7 +1,7 @@
 //! What the subscribers of a transaction's messages cost.
 //!
 //! A commit is one step, whose memory and whose record grow with messages times subscribers. So the
-//! subscribers count towards the memory of an open transaction, and a move takes only as many messages at a
+//! subscribers count towards the memory of an open transaction, and a large commit takes only as many messages at a
 //! time as fit into a batch. The cost is at least [`RECORD_TIMES`] what they take in the record, so a step
 //! that costs no more than the size of the write-ahead log fits into that log.
 

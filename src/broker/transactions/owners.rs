@@ -97,7 +97,8 @@ impl Transactions {
                 group.is_none_or(|group| rights.reads_all(group.filter()))
             }
         };
-        prepared.parts.iter().all(is_allowed) && prepared.spill.iter().all(|spill| spill.is_allowed(rights))
+        prepared.parts.iter().all(is_allowed)
+            && prepared.staged.iter().all(|staged| staged.is_allowed(rights))
     }
 
     /// Restores a row of the space `Broker` if it names the owner of a transaction.

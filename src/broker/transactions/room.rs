@@ -133,12 +133,12 @@ fn check_room(
 ) -> Result<Demand, Rejection> {
     fan_out::check(dispatcher, transaction.messages())?;
     let mut demand = check_each(dispatcher, transaction.messages(), origin, holds)?;
-    if let Some(spill) = &transaction.spill {
+    if let Some(staged) = &transaction.staged {
         // The samples meet the subscribers that have come since, and the disks of queues without limits.
-        check_each(dispatcher, spill.topics.iter(), origin, holds)?;
-        spill.hold_queues(&dispatcher.groups, holds);
-        demand.add_all(&spill.demand);
-        if !dispatcher.retained.has_room_for(&spill.retained) {
+        check_each(dispatcher, staged.topics.iter(), origin, holds)?;
+        staged.hold_queues(&dispatcher.groups, holds);
+        demand.add_all(&staged.demand);
+        if !dispatcher.retained.has_room_for(&staged.retained) {
             return Err(Rejection::Retained(NotRetained::Limit));
         }
     } else {
