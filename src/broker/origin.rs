@@ -13,7 +13,7 @@ use tidegate_model::{DropCause, Overflow, Qos, SessionKey};
 use crate::dispatch::space::NoSpace;
 use crate::journal::CommitPoint;
 use crate::queue::QueueRef;
-use crate::queue::overflow::OverflowOutcome::{self, Accept, DropNew, Refuse};
+use crate::queue::overflow::OverflowOutcome::{self, Accept, DropNew, Reject};
 
 /// Where a message comes from.
 #[derive(Clone, Copy, Debug)]
@@ -115,13 +115,13 @@ impl MessageOrigin<'_> {
         match (self, copy.by_policy) {
             _ if oversize.is_some_and(|queue| queue.displaces_in_vain) => DropNew,
             // Nothing was promised for QoS 0, so it must not take the room of other publishers.
-            (Self::Committed { commit: Commit::Transaction { .. }, .. }, Refuse | DropNew)
+            (Self::Committed { commit: Commit::Transaction { .. }, .. }, Reject | DropNew)
                 if copy.is_kept =>
             {
                 DropNew
             }
             // A queue may exceed its limits by one commit.
-            (Self::Committed { .. }, Refuse) => Accept,
+            (Self::Committed { .. }, Reject) => Accept,
             // The check has found that the queue takes all of the transaction.
             (Self::Committed { commit: Commit::Transaction { .. }, .. }, DropNew)
                 if copy.overflow == Overflow::DropTail =>
@@ -129,12 +129,12 @@ impl MessageOrigin<'_> {
                 Accept
             }
             (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
-            (_, Refuse) if copy.is_kept => DropNew,
-            (Self::Will | Self::PreparedCheck, Refuse) => DropNew,
+            (_, Reject) if copy.is_kept => DropNew,
+            (Self::Will | Self::PreparedCheck, Reject) => DropNew,
             // If the message joined beyond the limit, the queue would reject the local publishers of its topics.
-            (Self::Bridge(_), Refuse) if oversize.is_some() => DropNew,
+            (Self::Bridge(_), Reject) if oversize.is_some() => DropNew,
             // The site deletes what its receipt confirms, and room for this message never comes.
-            (Self::PackCheck(_), Refuse) if oversize.is_some_and(|queue| queue.is_within_limits) => Accept,
+            (Self::PackCheck(_), Reject) if oversize.is_some_and(|queue| queue.is_within_limits) => Accept,
             (Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_), by_policy)
             | (Self::Will | Self::PreparedCheck | Self::Committed { .. }, by_policy) => by_policy,
         }
@@ -143,21 +143,21 @@ impl MessageOrigin<'_> {
     /// Decides on a copy whose disk has no room, for the reason `cause`.
     pub(crate) fn on_full_disk(self, copy: Excess, cause: NoSpace) -> OverflowOutcome {
         match (self, copy.by_policy) {
-            (Self::Committed { commit: Commit::Transaction { .. }, .. }, Refuse | DropNew)
+            (Self::Committed { commit: Commit::Transaction { .. }, .. }, Reject | DropNew)
                 if copy.is_kept =>
             {
                 DropNew
             }
-            (Self::Committed { .. }, Refuse) => Accept,
+            (Self::Committed { .. }, Reject) => Accept,
             (Self::Committed { commit: Commit::Transaction { .. }, .. }, DropNew)
                 if copy.overflow == Overflow::DropTail =>
             {
                 Accept
             }
             (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
-            (_, Refuse) if copy.is_kept => DropNew,
+            (_, Reject) if copy.is_kept => DropNew,
             // A will is dropped at its topic's disk limit (`disk_part`), and rejected only by a full disk.
-            (Self::Will | Self::PreparedCheck, Refuse) if cause == NoSpace::Part => DropNew,
+            (Self::Will | Self::PreparedCheck, Reject) if cause == NoSpace::Part => DropNew,
             (Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_), by_policy)
             | (Self::Will | Self::PreparedCheck | Self::Committed { .. }, by_policy) => by_policy,
         }

@@ -83,7 +83,7 @@ impl Broker {
     /// The queues whose own limits leave no room for the message.
     pub fn queues_without_room(&mut self, message: &Message) -> Vec<QueueKey> {
         let mut queues = self.dispatcher.queues_of_topic(message.topic());
-        queues.retain(|key| self.dispatcher.queues[*key].verdict(message.size()) == OverflowOutcome::Refuse);
+        queues.retain(|key| self.dispatcher.queues[*key].verdict(message.size()) == OverflowOutcome::Reject);
         queues
     }
 

@@ -100,7 +100,7 @@ impl Rows {
         if write != Write::Never && self.is_too_large(message) {
             return false;
         }
-        if let SetOutcome::Refused(_) = self.values.set(message.clone()) {
+        if let SetOutcome::Rejected(_) = self.values.set(message.clone()) {
             return false;
         }
         if message.expires().is_some() {
@@ -137,7 +137,7 @@ impl Rows {
 
     /// Restores a value that was read from the store. Returns whether there was room for it.
     pub(super) fn restore(&mut self, message: Message, now: Now) -> bool {
-        let has_room = !matches!(self.values.restore(message), SetOutcome::Refused(_));
+        let has_room = !matches!(self.values.restore(message), SetOutcome::Rejected(_));
         if !has_room {
             self.store_has_more = true;
             self.values.mark_incomplete_until(now.wall);

@@ -97,8 +97,8 @@ pub struct Transaction {
     pub(crate) bytes: u64,
     /// The later messages, which did not fit into memory.
     pub(crate) staged: Option<Box<Staged>>,
-    /// Why an action was refused. The transaction can then never be committed, since it would be incomplete.
-    pub(crate) refused: Option<TransactOutcome>,
+    /// Why an action was rejected. The transaction can then never be committed, since it would be incomplete.
+    pub(crate) rejected: Option<TransactOutcome>,
     /// The named queues that the messages are for, as far as they existed when those were sent.
     pub(crate) holds: QueueHolds,
 }
@@ -112,7 +112,7 @@ impl Transaction {
         })
     }
 
-    /// Marks the transaction as refused if the new `rights` forbid one of its messages, or if not all its
+    /// Marks the transaction as rejected if the new `rights` forbid one of its messages, or if not all its
     /// topics are known.
     pub(crate) fn check_rights(&mut self, rights: &Rights) {
         let is_denied = |action: &Action| match action {
@@ -122,7 +122,7 @@ impl Transaction {
         if self.actions.iter().any(is_denied)
             || self.staged.as_ref().is_some_and(|staged| !staged.is_allowed(rights))
         {
-            self.refused.get_or_insert(TransactOutcome::Refused(PublishOutcome::NotAuthorized));
+            self.rejected.get_or_insert(TransactOutcome::Refused(PublishOutcome::NotAuthorized));
         }
     }
 }

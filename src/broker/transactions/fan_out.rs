@@ -32,7 +32,7 @@ fn copy_bytes(dispatcher: &Dispatcher, route: &Route) -> u64 {
     COPY_BYTES as u64 + if is_offline { 0 } else { ANSWER_BYTES.into() }
 }
 
-/// Refuses messages in memory that have got too many subscribers since they joined their transaction.
+/// Rejects messages in memory that have got too many subscribers since they joined their transaction.
 pub(super) fn check<'a>(
     dispatcher: &mut Dispatcher,
     messages: impl Iterator<Item = &'a Message>,

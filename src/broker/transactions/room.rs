@@ -76,8 +76,8 @@ pub(super) fn check(
     may_wait: MayWait,
     now: Now,
 ) -> Result<Checked, NotAccepted> {
-    if let Some(refused) = transaction.refused {
-        return Err(refused.into());
+    if let Some(rejected) = transaction.rejected {
+        return Err(rejected.into());
     }
 
     let is_gone = |action: &Action| match action {

@@ -12,7 +12,7 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{BrokerConfig, Message, Now, Qos, pack};
 
-use super::{Arrival, Setback, Unpack};
+use super::{Arrival, Unpack, UnpackError};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::named::dead_letters::{Reason, dead_letter, property};
 use crate::dispatch::publish::backpressure::MayWait;
@@ -55,10 +55,10 @@ impl Unpack {
                 self.failing.clear(letter.topic(), &queue);
                 Ok(())
             }
-            Err(Setback::Unwanted(_)) => Err(OperateError::UnwantedPack),
-            Ok(_) | Err(Setback::Restart(_) | Setback::Rejected) => Err(OperateError::BadPack),
-            Err(Setback::Busy | Setback::Overtakes) => Err(OperateError::Busy),
-            Err(Setback::Full(..) | Setback::NoRoom(_)) => Err(OperateError::NoRoomForPack),
+            Err(UnpackError::Unwanted(_)) => Err(OperateError::UnwantedPack),
+            Ok(_) | Err(UnpackError::Restart(_) | UnpackError::Rejected) => Err(OperateError::BadPack),
+            Err(UnpackError::Busy | UnpackError::Overtakes) => Err(OperateError::Busy),
+            Err(UnpackError::Full(..) | UnpackError::NoRoom(_)) => Err(OperateError::NoRoomForPack),
         }
     }
 
@@ -70,7 +70,7 @@ impl Unpack {
         arrival: &Arrival<'_>,
         queue: Option<&str>,
         why: &str,
-    ) -> Result<(), Setback> {
+    ) -> Result<(), UnpackError> {
         let why = plain(why, DETAIL_BYTES_MAX);
         let letter = letter_of(dispatcher, arrival, &why);
         let target = format!("{QUEUE_PREFIX}{DEAD_LETTERS}");
@@ -82,7 +82,9 @@ impl Unpack {
                 && dispatcher.disk_shortage(dispatcher.groups[group].queue(), claim).is_none()
         });
         if !has_disk || !dispatcher.put_dead_letter(&target, letter, Qos::AtLeastOnce, arrival.now) {
-            return Err(Setback::NoRoom("the pack cannot be unpacked, and the dead-letter queue is full"));
+            return Err(UnpackError::NoRoom(
+                "the pack cannot be unpacked, and the dead-letter queue is full",
+            ));
         }
         self.unsynced.add(&mut dispatcher.journal, memory);
         self.stats.dead_letters += 1;

@@ -26,7 +26,7 @@ use tidegate_model::{
     BrokerConfig, DeliveryOptions, Message, MessageHead, Mono, Page, PageRequest, QueueId, Seq, SharedSort,
 };
 
-use super::Setback;
+use super::UnpackError;
 use crate::dispatch::{Dispatcher, Timer};
 
 /// The key prefix of the rows that describe incomplete messages.
@@ -131,7 +131,7 @@ impl Pieces {
         offset: u32,
         bytes: &[u8],
         now: Mono,
-    ) -> Result<Added, Setback> {
+    ) -> Result<Added, UnpackError> {
         let offset = offset as usize;
         let len = self.incomplete.get(key).map_or(0, |message| message.len);
         if offset > len {
@@ -148,7 +148,7 @@ impl Pieces {
             return Ok(Added::Known);
         };
         if dispatcher.disk().is_full() {
-            return Err(Setback::NoRoom("the disk is full"));
+            return Err(UnpackError::NoRoom("the disk is full"));
         }
         dispatcher.journal.split_point();
         if len == 0 {
@@ -242,7 +242,7 @@ impl Pieces {
         offset: usize,
         last: &[u8],
         now: Mono,
-    ) -> Result<Added, Setback> {
+    ) -> Result<Added, UnpackError> {
         let cache = self.incomplete.get_mut(key).and_then(|message| message.cache.as_mut());
         let payload = match cache {
             _ if offset == 0 => last.to_vec(),
@@ -251,10 +251,10 @@ impl Pieces {
                 cache.pinned_until = now;
                 [&cache.bytes[..offset], last].concat()
             }
-            Some(_) => return Err(Setback::Busy),
+            Some(_) => return Err(UnpackError::Busy),
             None => {
                 self.start_loading(dispatcher, key, now);
-                return Err(Setback::Busy);
+                return Err(UnpackError::Busy);
             }
         };
         if payload.len() != key.size as usize || pack::checksum(&payload) != key.crc32 {
@@ -266,7 +266,7 @@ impl Pieces {
 
     /// Reserves room for a large message whose first piece has come, and creates its queue and row in the
     /// store. Idle incomplete messages may be discarded for it.
-    fn begin(&mut self, dispatcher: &mut Dispatcher, key: &Key, now: Mono) -> Result<(), Setback> {
+    fn begin(&mut self, dispatcher: &mut Dispatcher, key: &Key, now: Mono) -> Result<(), UnpackError> {
         // A gateway has one incomplete message for each queue. Any others were left behind when it changed
         // its address.
         let of_topic = || self.incomplete.iter().filter(|(other, _)| other.topic == key.topic);
@@ -279,7 +279,7 @@ impl Pieces {
         while !self.has_room_for(key, &dispatcher.limits) {
             let idle = self.idle_for(INCOMPLETE_IDLE_MILLIS, now);
             let why = "incomplete large messages have reached their storage limit";
-            self.discard(dispatcher, idle.first().ok_or(Setback::NoRoom(why))?);
+            self.discard(dispatcher, idle.first().ok_or(UnpackError::NoRoom(why))?);
         }
         let queue = dispatcher.queues.new_id();
         dispatcher.journal.create_queue(queue);

@@ -9,7 +9,7 @@ use tidegate_model::{ClientEvent, Message, MessageHead, PublishOutcome, Qos, Wal
 
 use super::streams::Turn;
 use super::unwanted::Unwanted;
-use super::{Arrival, Setback, Unacknowledged, Unpack};
+use super::{Arrival, Unacknowledged, Unpack, UnpackError};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::publish::backpressure::MayWait;
 use crate::router::{Route, Sink};
@@ -74,15 +74,15 @@ impl Unpack {
             }
             // The store is a moment behind. That delays all sites alike, and is not worth sending their packs
             // over the uplinks again.
-            Err(Setback::Busy) if arrival.may_wait != MayWait::No => Err(Unacknowledged::Waits),
-            Err(Setback::Busy) if is_offered_again => {
+            Err(UnpackError::Busy) if arrival.may_wait != MayWait::No => Err(Unacknowledged::Waits),
+            Err(UnpackError::Busy) if is_offered_again => {
                 Err(Unacknowledged::Refused(PublishOutcome::QuotaExceeded))
             }
-            Err(Setback::Restart(_)) => Ok(Outcome::StartAgain),
-            Err(Setback::Unwanted(unwanted)) => {
+            Err(UnpackError::Restart(_)) => Ok(Outcome::StartAgain),
+            Err(UnpackError::Unwanted(unwanted)) => {
                 Ok(self.answer_unwanted(dispatcher, arrival, &head, sequence, &unwanted))
             }
-            Err(setback) => Ok(self.answer_no_room(dispatcher, arrival, &head, &setback)),
+            Err(error) => Ok(self.answer_no_room(dispatcher, arrival, &head, &error)),
         }
     }
 
@@ -102,8 +102,8 @@ impl Unpack {
             self.report(dispatcher, arrival, Some(&head.queue), (Cause::PackRejected, why.clone()).into());
             return Outcome::NotNow(why);
         }
-        if let Err(setback) = self.store_unwanted(dispatcher, arrival, head, unwanted) {
-            return self.answer_no_room(dispatcher, arrival, head, &setback);
+        if let Err(error) = self.store_unwanted(dispatcher, arrival, head, unwanted) {
+            return self.answer_no_room(dispatcher, arrival, head, &error);
         }
         self.streams.advance(arrival.message.topic(), sequence);
         Outcome::Taken(Vec::new())
@@ -116,10 +116,10 @@ impl Unpack {
         dispatcher: &mut Dispatcher,
         arrival: &Arrival<'_>,
         head: &Head,
-        setback: &Setback,
+        error: &UnpackError,
     ) -> Outcome {
         self.stats.refused += 1;
-        let why = self.report_no_room(dispatcher, arrival, Some(&head.queue), setback);
+        let why = self.report_no_room(dispatcher, arrival, Some(&head.queue), error);
         Outcome::NotNow(why.unwrap_or_else(|| "the unpacker is busy".into()))
     }
 }

@@ -15,7 +15,7 @@ use tidegate_model::{BrokerConfig, Message, MessageHead, Qos};
 use super::contents::NewMessage;
 use super::pieces::Key;
 use super::waits::SiteQueue;
-use super::{Arrival, Setback, Unpack};
+use super::{Arrival, Unpack, UnpackError};
 use crate::dispatch::Dispatcher;
 
 /// What is known of a pack that nobody would get.
@@ -69,10 +69,10 @@ impl Unpack {
         arrival: &Arrival<'_>,
         head: &Head,
         unwanted: &Unwanted,
-    ) -> Result<(), Setback> {
+    ) -> Result<(), UnpackError> {
         if self.commit(dispatcher, arrival, head, &unwanted.values).is_some() {
             // The other values wait for the disk, and follow when the pack is offered again.
-            return Err(Setback::Busy);
+            return Err(UnpackError::Busy);
         }
         let why = unwanted.explain();
         let Some(LastPiece { key, entry, crc32 }) = &unwanted.last_piece else {
@@ -83,7 +83,7 @@ impl Unpack {
         while offset < whole.payload.len() {
             let piece =
                 pack::write_piece(head, &whole, *crc32, offset, pack::PACK_BYTES_MAX).map_err(|_| {
-                    Setback::NoRoom("the properties of the message do not fit into a dead letter")
+                    UnpackError::NoRoom("the properties of the message do not fit into a dead letter")
                 })?;
             let published = arrival.message.published();
             let letter_head = MessageHead { qos: Qos::AtLeastOnce, published, ..MessageHead::default() };

@@ -125,7 +125,7 @@ impl Dispatcher {
 
     fn has_no_room(&self, key: QueueKey, claim: Claim) -> bool {
         let queue = &self.queues[key];
-        if queue.verdict(claim.size) == OverflowOutcome::Refuse {
+        if queue.verdict(claim.size) == OverflowOutcome::Reject {
             return true;
         }
         match self.disk_shortage(key, claim) {
@@ -133,7 +133,7 @@ impl Dispatcher {
             Some(shortage) if shortage.cause == NoSpace::Stalled => true,
             // `drop-head` frees room with the next checkpoint.
             Some(shortage) if shortage.displacing == Displacing::Soon => false,
-            Some(shortage) => verdict_on_full_disk(queue, shortage) == OverflowOutcome::Refuse,
+            Some(shortage) => verdict_on_full_disk(queue, shortage) == OverflowOutcome::Reject,
         }
     }
 }

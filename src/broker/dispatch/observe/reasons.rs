@@ -32,7 +32,7 @@ use crate::session::table::Sessions;
 
 /// The most bytes of a queue's name that a reason shows.
 pub(crate) const OWNER_BYTES_MAX: usize = 60;
-/// The most bytes of a topic or filter in the text of a refusal. A longer topic would push out the end of
+/// The most bytes of a topic or filter in the text of a rejection. A longer topic would push out the end of
 /// that text, which names the limit.
 const TOPIC_BYTES_MAX: usize = 60;
 const HAS_CONTROL_CHARACTER: &str = "has a control character (mqtt.reject_control_characters)";
@@ -213,7 +213,7 @@ impl<'a> Reasons<'a> {
         }
     }
 
-    /// Why the subscription of the session `key` to `filter` was refused.
+    /// Why the subscription of the session `key` to `filter` was rejected.
     pub(crate) fn why_not_subscribed(&self, key: SessionKey, filter: &str, refused: SubscribeOutcome) -> Why {
         match refused {
             SubscribeOutcome::NotAuthorized => {

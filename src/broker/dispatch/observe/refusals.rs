@@ -14,7 +14,7 @@ use crate::dispatch::publish::rejection::Rejection;
 use crate::origin::MessageOrigin;
 
 impl Dispatcher {
-    /// Records for operators that the session's client was refused a request about `about`. `why` is not
+    /// Records for operators that the session's client was rejected a request about `about`. `why` is not
     /// called for a repetition.
     #[cold]
     pub(crate) fn notice<W: Into<Why>>(
@@ -28,8 +28,8 @@ impl Dispatcher {
         }
     }
 
-    /// Records for operators that a client or a bridge was refused a request concerning `about`, such as a
-    /// topic. For a bridge, use it only for refusals that the bridge cannot resolve by itself.
+    /// Records for operators that a client or a bridge was rejected a request concerning `about`, such as a
+    /// topic. For a bridge, use it only for rejections that the bridge cannot resolve by itself.
     pub(crate) fn notice_any<W: Into<Why>>(
         &mut self,
         key: SessionKey,
@@ -47,7 +47,7 @@ impl Dispatcher {
         }
     }
 
-    /// Records for operators why a client's message was refused.
+    /// Records for operators why a client's message was rejected.
     #[cold]
     pub(crate) fn notice_publish(&mut self, key: SessionKey, message: &Message, rejection: &Rejection) {
         let topic = message.topic();
@@ -69,7 +69,7 @@ impl Dispatcher {
         }
     }
 
-    /// Explains to operators which full queue, disk or limit has caused a message to be refused.
+    /// Explains to operators which full queue, disk or limit has caused a message to be rejected.
     #[cold]
     pub(crate) fn explain_no_room(&mut self, message: &Message, rejection: &Rejection) -> Why {
         let (_, rule_index) = self.router.route_and_rule(message.topic());
@@ -79,12 +79,12 @@ impl Dispatcher {
     /// Records that a transaction of the session exceeds the configuration key `limit`, and returns the
     /// outcome for its client.
     #[cold]
-    pub(crate) fn refuse_transaction(&mut self, key: SessionKey, limit: &str) -> TransactOutcome {
+    pub(crate) fn reject_transaction(&mut self, key: SessionKey, limit: &str) -> TransactOutcome {
         self.notice(key, limit, |_| (Cause::TooLarge, format!("more in transactions than {limit} allows")));
         TransactOutcome::LimitExceeded
     }
 
-    /// Records for operators why a client's subscription to `filter` was refused.
+    /// Records for operators why a client's subscription to `filter` was rejected.
     #[cold]
     pub(crate) fn notice_subscribe(&mut self, key: SessionKey, filter: &str, refused: SubscribeOutcome) {
         self.notice(key, filter, |reasons| reasons.why_not_subscribed(key, filter, refused));

@@ -1,4 +1,4 @@
-//! Publishers that wait for room instead of being refused.
+//! Publishers that wait for room instead of being rejected.
 //!
 //! A command that finds a queue or the disk full comes back ([`Handled::NotNow`]), as if it had never come;
 //! the hub keeps it, does not read its connection meanwhile, and tries again when room was made. The
@@ -31,7 +31,7 @@ const EFFECTS_HIGH: usize = 2048;
 pub enum Handled {
     /// The command was carried out. If it has an answer, that is on its way.
     Done,
-    /// The command was refused, as this event says. The client gets the event too, perhaps behind answers
+    /// The command was rejected, as this event says. The client gets the event too, perhaps behind answers
     /// that wait for the store.
     Refused(Box<ClientEvent>),
     /// Nothing was done: the command is to be tried again later, and its client waits.
@@ -46,8 +46,8 @@ impl Handled {
     }
 
     /// The result for a command that is answered with `event`.
-    pub(crate) fn answered(event: &ClientEvent, is_refused: bool) -> Self {
-        if is_refused { Self::Refused(Box::new(event.clone())) } else { Self::Done }
+    pub(crate) fn answered(event: &ClientEvent, is_rejected: bool) -> Self {
+        if is_rejected { Self::Refused(Box::new(event.clone())) } else { Self::Done }
     }
 
     /// The command, if it is to be tried again.
@@ -68,14 +68,14 @@ pub struct NotNow {
     pub consumer: Option<Wait>,
 }
 
-/// Whether a client whose message finds no room may wait instead of being refused.
+/// Whether a client whose message finds no room may wait instead of being rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MayWait {
     /// The client never waits, and is told that there is no room.
     No,
     /// The client waits for queues with the overflow policy `block`.
     WhereDefined,
-    /// The client waits for any queue: its protocol has no refusal but the end of the connection.
+    /// The client waits for any queue: its protocol has no rejection but the end of the connection.
     Always,
 }
 

@@ -87,7 +87,7 @@ impl Dispatcher {
             }
 
             let by_limits = self.verdict_at_limit(key, claim, origin, &mut full);
-            if let Some((OverflowOutcome::Refuse, shortage)) =
+            if let Some((OverflowOutcome::Reject, shortage)) =
                 self.verdict_on_disk(key, claim, by_limits, origin)
             {
                 full.push(FullQueue { key, claim, obstacle: Obstacle::Disk(shortage) });

@@ -1,6 +1,6 @@
 //! The plan for a message: who gets a copy, and whether each queue and its disk have room for it.
 //!
-//! Planning changes nothing, so a refused message leaves no copy anywhere. [`publish`](super)
+//! Planning changes nothing, so a rejected message leaves no copy anywhere. [`publish`](super)
 //! carries the plan out.
 
 use tidegate_model::message::fields::Dated;
@@ -160,7 +160,7 @@ impl Dispatcher {
 
         let by_policy = self.verdict_by_limits(key, size);
         let verdict = origin.at_queue_limit(excess(queue, claim.is_kept, origin, by_policy), oversize);
-        if verdict == OverflowOutcome::Refuse {
+        if verdict == OverflowOutcome::Reject {
             let obstacle = if oversize.is_some() { Obstacle::Oversize } else { Obstacle::Limit };
             full.push(FullQueue { key, claim, obstacle });
         }
@@ -239,7 +239,7 @@ impl Dispatcher {
 
             planned.verdict = verdict;
             let queue = FullQueue { key, claim, obstacle: Obstacle::Disk(shortage) };
-            if verdict == OverflowOutcome::Refuse {
+            if verdict == OverflowOutcome::Reject {
                 full.push(queue);
             } else if shortage.cause == NoSpace::Stalled {
                 stalled.push(queue);
@@ -278,7 +278,7 @@ impl Dispatcher {
 
         // At its own bound a queue does not grow.
         let has_reserve = matches!(shortage.cause, NoSpace::Part | NoSpace::Unserved | NoSpace::Full);
-        let stays_out = matches!(by_limits, OverflowOutcome::DropNew | OverflowOutcome::Refuse);
+        let stays_out = matches!(by_limits, OverflowOutcome::DropNew | OverflowOutcome::Reject);
         if stays_out || (by_limits == OverflowOutcome::DropOldest && has_reserve) {
             return None;
         }
@@ -309,11 +309,11 @@ pub(crate) fn verdict_on_full_disk(queue: &Queue, shortage: Shortage) -> Overflo
         (NoSpace::Stalled | NoSpace::Qos0, ..) => OverflowOutcome::DropNew,
         // A clean session is promised nothing beyond its connection, and must not stop the others.
         (NoSpace::StoreFull, ..) if queue.is_scratch() => OverflowOutcome::DropNew,
-        (NoSpace::StoreFull, ..) => OverflowOutcome::Refuse,
+        (NoSpace::StoreFull, ..) => OverflowOutcome::Reject,
         (_, Overflow::DropTail, _) => OverflowOutcome::DropNew,
         (NoSpace::Part, _, Displacing::Now) => OverflowOutcome::ReplaceCapped,
         (_, _, Displacing::Now) => OverflowOutcome::Replace,
         (NoSpace::Part, Overflow::DropHead, Displacing::Never) => OverflowOutcome::DropNew,
-        (_, _, Displacing::Soon | Displacing::Never) => OverflowOutcome::Refuse,
+        (_, _, Displacing::Soon | Displacing::Never) => OverflowOutcome::Reject,
     }
 }

@@ -50,7 +50,7 @@ pub enum SetOutcome {
         replaced: bool,
     },
     /// Nothing has changed: an older message of the topic is still there.
-    Refused(RetainedLimit),
+    Rejected(RetainedLimit),
 }
 
 /// The bound that was reached.
@@ -99,7 +99,7 @@ pub struct RetainedTable {
     bytes: u64,
     /// The bytes of the restored messages, with the lowest overhead that any release has charged.
     restored_bytes: u64,
-    /// Topics that the limits neither count nor refuse.
+    /// Topics that the limits neither count nor reject.
     exempt: BTreeSet<Box<str>>,
     slots: Vec<Option<Message>>,
     free: Vec<Slot>,
@@ -140,7 +140,7 @@ impl RetainedTable {
         let slot = self.find(message.topic());
         match self.bytes_with(&message, slot) {
             Ok(bytes) => self.bytes = bytes,
-            Err(limit) => return SetOutcome::Refused(limit),
+            Err(limit) => return SetOutcome::Rejected(limit),
         }
         match slot {
             Some(slot) => self.replace(slot, message),
@@ -154,10 +154,10 @@ impl RetainedTable {
     pub fn restore(&mut self, message: Message) -> SetOutcome {
         let restored = self.restored_bytes + u64::from(message.size()) + COUNTED_BYTES_MIN;
         if restored > self.bytes_max.saturating_mul(2) {
-            return SetOutcome::Refused(RetainedLimit::Bytes);
+            return SetOutcome::Rejected(RetainedLimit::Bytes);
         }
         if self.len() >= self.messages_max {
-            return SetOutcome::Refused(RetainedLimit::Messages);
+            return SetOutcome::Rejected(RetainedLimit::Messages);
         }
         // After damage two rows may hold one topic.
         let replaced = self.remove(message.topic()).is_some();
@@ -182,7 +182,7 @@ impl RetainedTable {
         after.is_none_or(|after| key_of(topic) > key_of(after))
     }
 
-    /// Whether [`set`](Self::set) would not refuse the message.
+    /// Whether [`set`](Self::set) would not reject the message.
     pub(crate) fn has_room_for(&self, message: &Message) -> bool {
         self.bytes_with(message, self.find(message.topic())).is_ok()
     }

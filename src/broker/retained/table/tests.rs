@@ -125,11 +125,11 @@ fn a_full_store_refuses_new_topics_and_keeps_what_it_has() {
     let mut retained = RetainedTable::new(&limits);
     let stored = |replaced| SetOutcome::Stored { replaced };
     assert_eq!(retained.set(message("a", usual, None)), stored(false));
-    assert_eq!(retained.set(message("b", long, None)), SetOutcome::Refused(RetainedLimit::Bytes));
+    assert_eq!(retained.set(message("b", long, None)), SetOutcome::Rejected(RetainedLimit::Bytes));
     assert_eq!(retained.set(message("b", usual, None)), stored(false));
-    assert_eq!(retained.set(message("c", b"", None)), SetOutcome::Refused(RetainedLimit::Messages));
+    assert_eq!(retained.set(message("c", b"", None)), SetOutcome::Rejected(RetainedLimit::Messages));
     assert_eq!(retained.set(message("a", long, None)), stored(true), "a value may grow a little");
-    assert_eq!(retained.set(message("a", &[4; 400], None)), SetOutcome::Refused(RetainedLimit::Bytes));
+    assert_eq!(retained.set(message("a", &[4; 400], None)), SetOutcome::Rejected(RetainedLimit::Bytes));
     assert_eq!(retained.get("a").unwrap().payload(), long);
     assert_eq!(retained.set(message("a", short, None)), stored(true));
     assert_eq!(retained.bytes(), one + RetainedTable::cost(&message("a", short, None)));
