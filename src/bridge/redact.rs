@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::config::LinkConfig;
-use crate::orders::{Credentials, Outcome};
+use crate::requests::{Credentials, Outcome};
 
 /// The text that replaces a secret.
 pub(crate) const HIDDEN: &str = "***";

@@ -20,7 +20,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, warn};
 
-use crate::links::tasks::{self, LinkContext, Order};
+use crate::links::tasks::{self, LinkContext, Request};
 
 /// Threads for name lookups.
 const BLOCKING_THREADS_MAX: usize = 8;
@@ -42,8 +42,8 @@ pub struct BackgroundParts {
     pub broker: Requester,
     /// Becomes true when everything is to stop.
     pub stop: watch::Receiver<bool>,
-    /// The orders to start and end links.
-    pub orders: mpsc::Receiver<Order>,
+    /// The requests to start and end links.
+    pub requests: mpsc::Receiver<Request>,
     /// The clock for the links' timers.
     pub clock: LinkClock,
     /// The web UI's TLS certificate; `None` if it is served without TLS.
@@ -91,10 +91,10 @@ pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<Backgrou
 async fn run(admin: AdminOptions, parts: BackgroundParts, event_thread: Thread) {
     let mut tasks = tokio::task::JoinSet::new();
     let BackgroundParts {
-        ports, tools, broker, mut stop, orders, clock, web_ui_password_file, limits, ..
+        ports, tools, broker, mut stop, requests, clock, web_ui_password_file, limits, ..
     } = parts;
     let context = LinkContext { ports, clock, broker: broker.clone(), event_thread };
-    tasks.spawn_local(tasks::serve(orders, context, stop.clone()));
+    tasks.spawn_local(tasks::serve(requests, context, stop.clone()));
     let owner = Owner { tools, web_ui_password_file, limits };
     let shutdown = stop.clone();
     tasks.spawn_local(async move {

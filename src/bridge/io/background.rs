@@ -27,7 +27,7 @@ use super::socket::Socket;
 use super::thread::{Job, Thread, Threads};
 use super::tunnel::Step;
 use crate::config::LinkConfig;
-use crate::orders::Cause;
+use crate::requests::Cause;
 use crate::targets::ProbeDepth;
 
 /// What has happened in the background.

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use super::error::{AddressFailure, ConnectError, DialError};
 use super::tunnel::Step;
-use crate::orders::Cause;
+use crate::requests::Cause;
 
 /// The most IPv6 addresses that are tried, and the most IPv4 addresses.
 const ADDRESSES_PER_FAMILY_MAX: usize = 8;

@@ -25,7 +25,7 @@ use super::turn_limit::{EVENTS_MAX, TurnLimit};
 use super::{LinkClock, Threads, log};
 use crate::config::{LinkConfig, WRITE_BUFFER_BYTES_HIGH};
 use crate::link::{Detached, HoldLog, Transport};
-use crate::orders::Outcome;
+use crate::requests::Outcome;
 use crate::status::{LinkStage, LinkState, LinkStatus};
 use crate::uplink::Uplink;
 

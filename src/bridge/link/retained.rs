@@ -14,7 +14,7 @@ use tidegate_model::api::RetainedReport;
 use tidegate_model::{LinkCommand, Message};
 
 use super::outbox::LinkOutbox;
-use crate::orders::OutMessage;
+use crate::requests::OutMessage;
 
 /// One entry for each packet identifier, and one for the messages of QoS 0 between two of them.
 const UNCONFIRMED_MAX: usize = 2 * u16::MAX as usize;

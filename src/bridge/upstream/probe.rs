@@ -8,7 +8,7 @@ use tidegate_model::Mono;
 
 use super::{Conversation, EncodeError};
 use crate::config::LinkConfig;
-use crate::orders::{Cause, Credentials, Order, Outcome, SessionPresence};
+use crate::requests::{Cause, Credentials, Outcome, Request, SessionPresence};
 use crate::upstream;
 
 /// A central broker's answer to a test login.
@@ -85,7 +85,7 @@ impl LoginProbe {
                     self.found_no_session |= terms.memory != SessionPresence::Kept;
                     // Discard pending output: a probe must not subscribe.
                     self.session.take_output(&mut BytesMut::new());
-                    let leave = Order::Leave { forget: false };
+                    let leave = Request::Leave { forget: false };
                     let before = out.len();
                     let sent = self.session.send(&leave, now, out);
                     self.session.log_sent(&out[before..]);

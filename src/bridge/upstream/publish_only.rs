@@ -16,7 +16,7 @@ use tidegate_model::text::units::duration;
 
 use super::{Conversation, DecodeError, EncodeError};
 use crate::config::LinkConfig;
-use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, SessionPresence, Terms};
+use crate::requests::{Cause, Credentials, OutMessage, Outcome, Request, SessionPresence, Terms};
 use crate::targets::AddressMap;
 
 /// The most characters of a central broker's text that the log and the status show.
@@ -41,11 +41,11 @@ pub(crate) trait Dialect: Debug + Send {
     /// The login cannot be encoded.
     fn begin(&mut self, address: usize, login: Credentials, out: &mut BytesMut) -> Result<(), EncodeError>;
 
-    /// Encodes `order`, such as a message or a ping for the central broker, and appends it to `out`.
+    /// Encodes `request`, such as a message or a ping for the central broker, and appends it to `out`.
     ///
     /// # Errors
     /// The message cannot be sent to this central broker. Nothing was appended.
-    fn encode(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), EncodeError>;
+    fn encode(&mut self, request: &Request, out: &mut BytesMut) -> Result<(), EncodeError>;
 
     /// Takes over the central brokers' addresses from a reloaded configuration.
     fn relist(&mut self, _new: &LinkConfig) {}
@@ -239,8 +239,8 @@ impl<D: Dialect> Conversation for Session<D> {
         self.output.len()
     }
 
-    fn send(&mut self, order: &Order, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
-        self.dialect.encode(order, out)?;
+    fn send(&mut self, request: &Request, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
+        self.dialect.encode(request, out)?;
         self.sent_at = now;
         self.schedule_check(now);
         Ok(())

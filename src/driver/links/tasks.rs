@@ -1,5 +1,5 @@
-//! The running links. The broker's thread orders their starts and ends through [`Links`], and [`serve`] carries
-//! those orders out on the background thread. It gives each link its [place](super::place).
+//! The running links. The broker's thread requests their starts and ends through [`Links`], and [`serve`] carries
+//! those requests out on the background thread. It gives each link its [place](super::place).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,16 +21,16 @@ use tracing::debug;
 
 use super::place::{Place, place_for};
 
-/// Orders that may wait for the background thread.
-const ORDERS_MAX: usize = 4;
+/// Requests that may wait for the background thread.
+const REQUESTS_MAX: usize = 4;
 /// How long a link that sends fleet reports waits for the first one before it connects.
 const FIRST_REPORT_MAX: Duration = Duration::from_secs(2);
 /// The silence after which a central broker is assumed to have sent all that waited there.
 const SILENCE_MIN: Duration = Duration::from_secs(9);
 
-/// An order from the broker thread to the background thread, which starts and ends the links.
+/// A request from the broker thread to the background thread, which starts and ends the links.
 #[derive(Debug)]
-pub enum Order {
+pub enum Request {
     /// Start these links.
     Start(Vec<(LinkConfig, Arc<LinkStatus>)>),
     /// End the links with these names, and reply when they have ended.
@@ -42,13 +42,13 @@ pub enum Order {
 pub struct Links {
     statuses: Arc<Mutex<Vec<Arc<LinkStatus>>>>,
     setups: Arc<Mutex<Vec<LinkSetup>>>,
-    orders: mpsc::Sender<Order>,
+    requests: mpsc::Sender<Request>,
 }
 
-/// Creates the [`Links`] for the broker thread, and the receiver of its orders for [`serve`].
-pub fn links_channel() -> (Links, mpsc::Receiver<Order>) {
-    let (orders, receiver) = mpsc::channel(ORDERS_MAX);
-    (Links { statuses: Arc::default(), setups: Arc::default(), orders }, receiver)
+/// Creates the [`Links`] for the broker thread, and the receiver of its requests for [`serve`].
+pub fn links_channel() -> (Links, mpsc::Receiver<Request>) {
+    let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
+    (Links { statuses: Arc::default(), setups: Arc::default(), requests }, receiver)
 }
 
 impl Links {
@@ -100,7 +100,7 @@ impl Links {
         all.shared_sort_by_key(|status| names.iter().position(|name| *name == name_of(status)));
         *self.lock() = all;
         // An error means that the process is going down.
-        let _ = self.orders.send(Order::Start(started)).await;
+        let _ = self.requests.send(Request::Start(started)).await;
     }
 
     /// Gives running links new configurations without a restart. Each must be one that its link [can
@@ -138,7 +138,7 @@ impl Links {
         }
         let (ended, answer) = oneshot::channel();
         // An error means that the process is going down.
-        if self.orders.send(Order::End(names, ended)).await.is_ok() {
+        if self.requests.send(Request::End(names, ended)).await.is_ok() {
             let _ = answer.await;
         }
     }
@@ -214,22 +214,26 @@ async fn end(links: Vec<Running>) {
     }
 }
 
-/// Carries orders out until `stop` becomes true; then it ends all links.
-pub async fn serve(mut orders: mpsc::Receiver<Order>, context: LinkContext, mut stop: watch::Receiver<bool>) {
+/// Carries requests out until `stop` becomes true; then it ends all links.
+pub async fn serve(
+    mut requests: mpsc::Receiver<Request>,
+    context: LinkContext,
+    mut stop: watch::Receiver<bool>,
+) {
     let mut running: Vec<Running> = Vec::new();
     loop {
-        let order = tokio::select! {
-            order = orders.recv() => order,
+        let request = tokio::select! {
+            request = requests.recv() => request,
             _ = stop.wait_for(|stopped| *stopped) => None,
         };
-        match order {
-            Some(Order::Start(links)) => {
+        match request {
+            Some(Request::Start(links)) => {
                 for (config, status) in links {
                     let place = place_for(&config, running.iter().map(|link| link.place));
                     running.push(Running::start(config, status, place, &context));
                 }
             }
-            Some(Order::End(names, ended)) => {
+            Some(Request::End(names, ended)) => {
                 let (over, others) = running.into_iter().partition(|link| names.contains(&link.name));
                 running = others;
                 end(over).await;

@@ -11,7 +11,7 @@ use tidegate_admin::Overview;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_broker::Broker;
 use tidegate_driver::Reporter;
-use tidegate_driver::links::tasks::{Order, links_channel};
+use tidegate_driver::links::tasks::{Request, links_channel};
 use tidegate_driver::links::{self, RunningLinks};
 use tidegate_model::time::{Start, SystemDate};
 use tidegate_model::{ClientEvent, ConnId, Mono, Now, Protocol, Recovered, Timeline};
@@ -59,7 +59,7 @@ pub struct Process {
     reporter: Reporter,
     reloader: Option<Reloader>,
     reload: Option<Vec<LinkConfig>>,
-    orders: mpsc::Receiver<Order>,
+    requests: mpsc::Receiver<Request>,
     ending: Option<(Vec<String>, oneshot::Sender<()>)>,
     commit_at: Option<Mono>,
     sample_at: Mono,
@@ -82,7 +82,7 @@ impl Process {
         links::recall(&broker, &mut settings.bridges);
         links::prepare(&mut broker, &mut settings.bridges, now);
         broker.set_expected(settings.expected_devices(&Default::default()), now);
-        let (links, orders) = links_channel();
+        let (links, requests) = links_channel();
         let reporter = Reporter::without_io(&settings, links.clone());
         let Poll::Ready(running) = poll(pin!(RunningLinks::start(links, settings.bridges))) else {
             unreachable!("the first order finds room")
@@ -105,7 +105,7 @@ impl Process {
             reporter,
             reloader: Some(Reloader::Idle(running, None)),
             reload: None,
-            orders,
+            requests,
             ending: None,
             commit_at: None,
             sample_at: Mono(0),
@@ -250,20 +250,20 @@ impl Process {
                 Poll::Pending => Reloader::Busy(reload),
             },
         });
-        self.take_order(now)
+        self.take_request(now)
     }
 
-    fn take_order(&mut self, now: Now) -> bool {
+    fn take_request(&mut self, now: Now) -> bool {
         let runs = |names: &[String]| self.links.iter().any(|link| names.contains(&link.config.name));
         if let Some((_, ended)) = self.ending.take_if(|(names, _)| !runs(names)) {
             return ended.send(()).is_ok();
         }
-        match self.orders.try_recv() {
-            Ok(Order::Start(links)) => {
+        match self.requests.try_recv() {
+            Ok(Request::Start(links)) => {
                 let start = |(config, status)| LinkDriver::new(config, status, self.random.number());
                 self.links.extend(links.into_iter().map(start));
             }
-            Ok(Order::End(names, ended)) => {
+            Ok(Request::End(names, ended)) => {
                 let ending = self.links.iter_mut().filter(|link| names.contains(&link.config.name));
                 for link in ending {
                     link.begin_stop(now);

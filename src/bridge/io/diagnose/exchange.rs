@@ -11,7 +11,9 @@ use super::{ClientId, Failure, Fault, Progress, Report, Step, TEST_PAYLOAD, no_a
 use crate::config::LinkConfig;
 use crate::config::kind::Kind;
 use crate::io::socket::{Socket, Turn, Wire};
-use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, SessionPresence, Stamps, Tag};
+use crate::requests::{
+    Cause, Credentials, OutMessage, Outcome, Refused, Request, SessionPresence, Stamps, Tag,
+};
 use crate::upstream::{self, Conversation};
 
 /// The longest wait for a receipt or for an incoming pack, in milliseconds.
@@ -179,7 +181,7 @@ impl<'a> Exchange<'a> {
     async fn disconnect(&mut self, mut connection: Connection) {
         // A session that the test has made would hide from the bridge that its own was lost.
         let forget = self.client_id == ClientId::Test || !connection.is_resumed;
-        if self.session.send(&Order::Leave { forget }, self.now(), &mut connection.socket.output).is_ok() {
+        if self.session.send(&Request::Leave { forget }, self.now(), &mut connection.socket.output).is_ok() {
             connection.socket.close().await;
         }
     }
@@ -254,7 +256,7 @@ impl<'a> Exchange<'a> {
         let topic = &message.topic;
         let failure = |fault, why| Failure { step, fault, why: format!("{topic}: {why}") };
         let sent =
-            self.session.send(&Order::Send(message.clone()), self.now(), &mut connection.socket.output);
+            self.session.send(&Request::Send(message.clone()), self.now(), &mut connection.socket.output);
         sent.map_err(|error| failure(Fault::Other, error.to_string()))?;
         let millis = self.config.ack_timeout_millis;
         // An unpacker that a rule of the central broker feeds has no subscription, yet may send a receipt.

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use tidegate_model::{Message, Mono, pack};
 
 use crate::config::rules::RuleSet;
-use crate::orders::{OutMessage, Stamps};
+use crate::requests::{OutMessage, Stamps};
 
 const WAITING_BYTES_MAX: usize = 1 << 20;
 /// The number of receipts that suggests a rate limit, if the connection ends within [`BURST_MILLIS`] of the

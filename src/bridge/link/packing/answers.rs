@@ -10,7 +10,7 @@ use super::last::LastPack;
 use super::{Confirmed, Packer};
 use crate::link::outbox::LinkOutbox;
 use crate::link::window::{Entry, Window};
-use crate::orders::{Cause, Refused, SessionPresence, Tag};
+use crate::requests::{Cause, Refused, SessionPresence, Tag};
 
 /// The number of failed packs in a row from which a cut of the uplink is no longer the assumed cause.
 const FAILURES_MANY: u32 = 2;

@@ -10,7 +10,7 @@ use super::stream::TIMEOUT_MILLIS_MAX;
 use crate::config::LinkConfig;
 use crate::config::pack::PackConfig;
 use crate::link::window::Window;
-use crate::orders::Tag;
+use crate::requests::Tag;
 
 /// The state of the empty pack that tells the unpacker that packing was turned off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use super::TRY_BYTES;
 use crate::config::pack::{QOS0_BYTES_MAX, QOS0_MESSAGES_MAX};
 use crate::link::age_limit::AgeLimit;
 use crate::link::outbox::LinkOutbox;
-use crate::orders::Tag;
+use crate::requests::Tag;
 
 /// A message that leaves in a pack.
 #[derive(Debug)]

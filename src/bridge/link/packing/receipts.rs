@@ -14,7 +14,7 @@ use tidegate_model::{DeliveryId, Message, Mono, Priority};
 use super::queue::{Member, PackQueue};
 use super::stream::Stream;
 use crate::link::outbox::LinkOutbox;
-use crate::orders::Tag;
+use crate::requests::Tag;
 
 const OUT_OF_SEQUENCE: &str = "a pack before this one is missing";
 const START_AGAIN: &str = "it lacks the first pieces of a message";

@@ -5,7 +5,7 @@ use tidegate_model::Mono;
 use super::state::{Event, Failure};
 use super::{Kind, Rejections, SOON_MILLIS};
 use crate::link::window::Window;
-use crate::orders::{Cause, Tag};
+use crate::requests::{Cause, Tag};
 
 /// How a connection has ended.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@ use tidegate_model::{DeliveryId, MessageHead, Priority};
 
 use super::*;
 use crate::config::LinkConfig;
-use crate::orders::Cause;
+use crate::requests::Cause;
 
 /// A bridge whose central broker disconnects at each message that it does not accept.
 struct Bridge {

@@ -44,7 +44,7 @@ impl Site {
         let mut topics = String::new();
         for _ in 0..count {
             self.now += SECOND;
-            let Some(Order::Send(out)) = self.link.poll_send(at(self.now)) else { break };
+            let Some(Request::Send(out)) = self.link.poll_send(at(self.now)) else { break };
             self.link.handle_sent();
             if let Some(tag) = out.tag {
                 self.link.handle_outcome(Outcome::Acknowledged(tag), at(self.now));
@@ -71,7 +71,7 @@ fn a_backlog_gets_half_of_the_uplink_or_a_sixteenth_if_its_priority_is_lower() {
 
 #[test]
 fn turns_go_by_bytes_and_under_a_rate_limit_by_count() {
-    for (rate_max, queued_bytes, qos0_bytes, order) in [
+    for (rate_max, queued_bytes, qos0_bytes, request) in [
         (None, 400, 100, "0q0000q0000q"),
         (None, 100, 400, "0qqqq0qqqq0q"),
         (Some(100_000), 400, 100, "0q0q0q0q0q0q"),
@@ -80,25 +80,25 @@ fn turns_go_by_bytes_and_under_a_rate_limit_by_count() {
         let mut site = Site::with(LinkConfig { bytes_per_second_max: rate_max, ..config(1, false) });
         site.publish(QUEUED, Normal, 20, queued_bytes);
         site.publish(QOS0, Normal, 20, qos0_bytes);
-        assert_eq!(site.carry(12), order, "{rate_max:?}");
+        assert_eq!(site.carry(12), request, "{rate_max:?}");
     }
 }
 
 #[test]
 fn neither_kind_saves_up_its_share() {
-    for (first, second, order) in [(QOS0, QUEUED, "q0q0q0"), (QUEUED, QOS0, "00q0q0")] {
+    for (first, second, request) in [(QOS0, QUEUED, "q0q0q0"), (QUEUED, QOS0, "00q0q0")] {
         let priority = |topic| if topic == QOS0 { Low } else { Normal };
         let mut site = Site::new();
         site.publish(first, priority(first), 60, 100);
         site.carry(50);
         site.publish(second, priority(second), 10, 100);
-        assert_eq!(site.carry(6), order);
+        assert_eq!(site.carry(6), request);
     }
 }
 
 #[test]
 fn a_queued_message_waits_only_for_older_qos_0_of_its_priority_and_not_under_a_rate_limit() {
-    for (rate_max, priority, order) in [
+    for (rate_max, priority, request) in [
         (None, Normal, "0000q00"),
         (None, Live, "0000q00"),
         (None, High, "0q00000"),
@@ -108,7 +108,7 @@ fn a_queued_message_waits_only_for_older_qos_0_of_its_priority_and_not_under_a_r
         site.publish(QOS0, Normal, 4, 100);
         site.publish(QUEUED, priority, 1, 100);
         site.publish(QOS0, Normal, 2, 100);
-        assert_eq!(site.carry(10), order, "{priority:?}, {rate_max:?}");
+        assert_eq!(site.carry(10), request, "{priority:?}, {rate_max:?}");
     }
 }
 

@@ -3,7 +3,7 @@
 use tidegate_model::Priority;
 
 use super::{Entry, Overtaker, SPREAD_MAX, Window};
-use crate::orders::Tag;
+use crate::requests::Tag;
 
 impl Window {
     /// The tag of the oldest delivery of this priority on this topic, if it may be sent now. Deliveries that

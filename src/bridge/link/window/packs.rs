@@ -3,7 +3,7 @@
 use tidegate_model::Message;
 
 use super::Window;
-use crate::orders::Tag;
+use crate::requests::Tag;
 
 impl Window {
     /// Stores the newly built `pack` in the empty entry that has reserved its turn and is in flight with this

@@ -4,7 +4,7 @@
 use super::{Entry, Window};
 use crate::config::LinkConfig;
 use crate::link::rejections::State;
-use crate::orders::Tag;
+use crate::requests::Tag;
 
 /// Once the window's entries use `inflight_bytes_max` divided by this, the local broker may be withholding a
 /// large message that does not fit. Fewer bytes seldom keep a message out.

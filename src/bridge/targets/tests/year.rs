@@ -5,7 +5,7 @@ use tidegate_model::{ClientEvent, Mono, Now, Priority, Random, Wall};
 
 use crate::config::{LinkConfig, Rule};
 use crate::link::{Link, Transport};
-use crate::orders::{Cause, Order, Outcome, SessionPresence, Terms};
+use crate::requests::{Cause, Outcome, Request, SessionPresence, Terms};
 use crate::status::LinkState;
 
 const SECOND: u64 = 1_000;
@@ -152,8 +152,8 @@ impl Site {
 
     fn pump(&mut self) {
         let now = self.clock();
-        while let Some(order) = self.link.poll_send(now) {
-            if let Order::Probe = order {
+        while let Some(request) = self.link.poll_send(now) {
+            if let Request::Probe = request {
                 self.alive_at = Some(self.now + TRIP);
             }
         }

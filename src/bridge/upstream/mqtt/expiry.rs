@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::Session;
 use crate::config::{LinkConfig, Protocol};
-use crate::orders::SessionTerms;
+use crate::requests::SessionTerms;
 
 /// The longest Session Expiry Interval at an independent standby broker or at another shard, in seconds. A
 /// standby that may be in the primary's cluster gets the configured interval.

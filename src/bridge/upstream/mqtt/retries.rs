@@ -9,8 +9,8 @@
 use tidegate_model::Mono;
 
 use super::{Session, Stage};
-use crate::orders::Outcome;
 use crate::presence::PresenceTopic;
+use crate::requests::Outcome;
 
 impl Session {
     /// When the next try is due.

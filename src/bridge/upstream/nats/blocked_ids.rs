@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::orders::Tag;
+use crate::requests::Tag;
 
 /// The most messages with a blocked ID: more than the adaptive window and the quarantine hold together.
 /// Forgetting one loses nothing, because its IDs are then tried from the first.

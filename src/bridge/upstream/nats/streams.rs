@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use serde::Deserialize;
 
 use super::codec;
-use crate::orders::Tag;
+use crate::requests::Tag;
 
 /// The JetStream API that lists stream names.
 pub(crate) const NAMES_SUBJECT: &str = "$JS.API.STREAM.NAMES";

@@ -6,7 +6,7 @@ use tidegate_model::{Message, MessageHead, Mono, Wall};
 use super::*;
 use crate::config::Rule;
 use crate::config::address::Address;
-use crate::orders::Stamps;
+use crate::requests::Stamps;
 use crate::upstream::Conversation;
 
 const SECOND: u64 = 1_000_000;
@@ -51,9 +51,9 @@ fn open() -> Session<Nats> {
     session
 }
 
-fn message(tag: u64, number: u16, payload: &[u8]) -> Order {
+fn message(tag: u64, number: u16, payload: &[u8]) -> Request {
     let head = MessageHead { published: Wall(1_797_844_500_000), ..MessageHead::default() };
-    Order::Send(OutMessage {
+    Request::Send(OutMessage {
         tag: Some(Tag(tag)),
         stamps: Stamps { id: Some(format!("run-{number}")), ..Stamps::default() },
         duplicate: false,
@@ -220,9 +220,9 @@ fn a_subject_that_no_stream_can_take_is_the_fault_of_its_message_alone() {
     let mut out = BytesMut::new();
     // What `remote_topic = "sites.%t"` makes of topics with dots.
     for topic in ["sites.a%2Fb.", "sites..", "sites.a..b"] {
-        let Order::Send(message) = message(1, 1, b"") else { panic!("it is sent") };
-        let order = Order::Send(OutMessage { topic: topic.into(), ..message });
-        let why = session.send(&order, Mono(0), &mut out).unwrap_err().to_string();
+        let Request::Send(message) = message(1, 1, b"") else { panic!("it is sent") };
+        let request = Request::Send(OutMessage { topic: topic.into(), ..message });
+        let why = session.send(&request, Mono(0), &mut out).unwrap_err().to_string();
         assert!(why.contains(topic) && out.is_empty(), "{why}");
     }
 }

@@ -16,7 +16,7 @@ use tidegate_stomp::{Command, DecodeLimits, Decoded, Frame, FrameWriter, HeartBe
 use super::publish_only::{Dialect, Heartbeats, Received, Session, headers, one_line};
 use super::{DecodeError, EncodeError, packet_log};
 use crate::config::{LinkConfig, Rule};
-use crate::orders::{Cause, Credentials, Order, OutMessage, Outcome, Refused, Tag};
+use crate::requests::{Cause, Credentials, OutMessage, Outcome, Refused, Request, Tag};
 use server::Server;
 
 /// Limits for incoming frames, which are only RECEIPTs and short ERRORs.
@@ -173,19 +173,19 @@ impl Dialect for Stomp {
         Ok(())
     }
 
-    /// Appends the STOMP frame or heartbeat for `order` to `out`.
-    fn encode(&mut self, order: &Order, out: &mut BytesMut) -> Result<(), EncodeError> {
-        match order {
-            Order::Send(message) => self.send(message, out)?,
-            Order::Goodbye { .. } | Order::Leave { .. } => {
+    /// Appends the STOMP frame or heartbeat for `request` to `out`.
+    fn encode(&mut self, request: &Request, out: &mut BytesMut) -> Result<(), EncodeError> {
+        match request {
+            Request::Send(message) => self.send(message, out)?,
+            Request::Goodbye { .. } | Request::Leave { .. } => {
                 let mut frame = Vec::new();
                 self.client.disconnect(&mut frame, "goodbye").map_err(EncodeError::StompFrame)?;
                 out.put_slice(&frame);
             }
             // Nothing answers a heartbeat, so only `ack_timeout` counts.
-            Order::Probe => self.heartbeat(out),
+            Request::Probe => self.heartbeat(out),
             // A STOMP bridge receives no messages, so it has none to acknowledge.
-            Order::Accept(_) => {}
+            Request::Accept(_) => {}
         }
         Ok(())
     }

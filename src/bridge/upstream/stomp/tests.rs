@@ -5,7 +5,7 @@ use tidegate_model::{Message, MessageHead, Mono, Properties};
 use super::*;
 use crate::config::Rule;
 use crate::config::template::Template;
-use crate::orders::{SessionPresence, Terms};
+use crate::requests::{SessionPresence, Terms};
 use crate::upstream::Conversation;
 
 const SECOND: u64 = 1_000_000;
@@ -58,9 +58,9 @@ fn open(config: &LinkConfig, headers: &str) -> Session<Stomp> {
     session
 }
 
-fn message(tag: Option<u64>, payload: &[u8], properties: Properties) -> Order {
+fn message(tag: Option<u64>, payload: &[u8], properties: Properties) -> Request {
     let head = MessageHead { properties: Some(Box::new(properties)), ..MessageHead::default() };
-    Order::Send(OutMessage {
+    Request::Send(OutMessage {
         tag: tag.map(Tag),
         stamps: Default::default(),
         duplicate: false,
@@ -188,10 +188,10 @@ fn both_sides_give_signs_of_life_and_a_silent_upstream_is_gone() {
 /// The frame of a message with these properties and an expiry date, and the remarks that follow it.
 fn sent_to(server: &str, properties: Properties) -> (String, Vec<Outcome>) {
     let mut session = open(&config("/queue/sensors"), &format!("version:1.2\n{server}"));
-    let Order::Send(mut message) = message(Some(1), b"", properties) else { panic!("it is a message") };
+    let Request::Send(mut message) = message(Some(1), b"", properties) else { panic!("it is a message") };
     message.stamps.expires = Some(1_800_000_007_000);
     let mut out = BytesMut::new();
-    session.send(&Order::Send(message), Mono(0), &mut out).unwrap();
+    session.send(&Request::Send(message), Mono(0), &mut out).unwrap();
     (String::from_utf8(out.to_vec()).unwrap(), receive(&mut session, ""))
 }
 

@@ -8,7 +8,7 @@ use rumqttc::v5::mqttbytes as v5;
 use tidegate_model::{Properties, Qos};
 
 use super::{ack_handle, check_field, variable_int};
-use crate::orders::InMessage;
+use crate::requests::InMessage;
 use crate::upstream::{DecodeError, EncodeError};
 
 /// The most bytes of properties that `rumqttc` may leave unread, which is one for each Subscription Identifier.

@@ -1,6 +1,6 @@
 //! What a link sends to a central broker and receives from it, whatever the protocol. Pure data.
 //!
-//! Each protocol has a folder in `upstream`. It turns an [`Order`] into bytes and bytes into an [`Outcome`].
+//! Each protocol has a folder in `upstream`. It turns a [`Request`] into bytes and bytes into an [`Outcome`].
 
 use bytes::Bytes;
 
@@ -57,7 +57,7 @@ pub struct OutMessage {
 
 /// What the link wants to tell the central broker.
 #[derive(Clone, Debug)]
-pub enum Order {
+pub enum Request {
     /// Send a message.
     Send(OutMessage),
     /// Acknowledge an inbound message, which is safe on the gateway now.
@@ -260,7 +260,7 @@ pub enum Outcome {
         /// What is wrong with the message.
         why: String,
     },
-    /// The central broker has answered [`Order::Probe`].
+    /// The central broker has answered [`Request::Probe`].
     Alive,
     /// An answer has arrived that matches no request.
     Stray,
