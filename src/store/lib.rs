@@ -10,7 +10,7 @@
 //! | `media` | the file, its layout and its space |
 //! | `wal` | the write-ahead log and its records |
 //! | `hot` | the in-memory index of the WAL |
-//! | `cold` | the redb tables: segments, packs, filters, rows |
+//! | `cold` | the redb tables: segments, shared blocks, filters, rows |
 //! | `state` | what the threads share, losses, the scratch file |
 //! | `repair` | verification and salvage |
 //! | `backlogs` | cold messages on other disks |

@@ -155,7 +155,7 @@ pub fn verification(found: &Verification) -> Value {
         "segments": found.segments,
         "messages": found.messages,
         "bytes": found.bytes,
-        "packs": found.packs,
+        "packs": found.shared_blocks,
         "rows": found.rows,
         "problem_count": found.problem_count,
         "problems": found.problems,

@@ -10,9 +10,9 @@ use tidegate_model::{QueueId, Seq};
 use super::file::BacklogFile;
 use crate::cold::backlog_ids::{OWNER_KEY, Owner};
 use crate::cold::create::random_salt;
-use crate::cold::packs::Shares;
 use crate::cold::repack::Packed;
 use crate::cold::segment::{Index, segment_key, split_key};
+use crate::cold::shared_blocks::Shares;
 use crate::cold::write::{Tables, Written};
 use crate::cold::{META, META_KEY, Meta, damaged, redb_error};
 use crate::error::StoreError;
@@ -161,7 +161,7 @@ pub(crate) fn write_file_plan(
     file_plan: &FilePlan,
     all_parts: Option<&QueueExtents>,
     owner: Owner,
-    next_pack: u64,
+    next_shared_block: u64,
 ) -> Result<(Written, Vec<Option<Packed>>), StoreError> {
     let database = file.cold.access()?;
     file.cold.region().check_system_tables()?;
@@ -170,7 +170,7 @@ pub(crate) fn write_file_plan(
     tx.set_durability(Durability::Immediate).map_err(redb_error("begin"))?;
     tx.set_quick_repair(true);
     let before = *file.meta();
-    let meta = Meta { serial: next_serial(before.serial), next_pack, ..before };
+    let meta = Meta { serial: next_serial(before.serial), next_shared_block, ..before };
     let mut written = Written { meta, ..Written::default() };
     let mut packed = Vec::new();
     let found = file.pending_filters.take();
@@ -178,8 +178,8 @@ pub(crate) fn write_file_plan(
     {
         let mut tables = Tables::open(&tx)?;
         tables.packing = file_plan.packing;
-        tables.shares = Shares::plan(&file_plan.queues, next_pack);
-        tables.write_packs(&mut written)?;
+        tables.shares = Shares::plan(&file_plan.queues, next_shared_block);
+        tables.write_shared_blocks(&mut written)?;
         if let Some(all_parts) = all_parts
             && file.removes_orphans()
         {

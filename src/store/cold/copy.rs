@@ -80,7 +80,7 @@ fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), Stor
 }
 
 /// Merges a backlog file into a copy of its store. [`drop_backlog_references`] must follow. Keys cannot
-/// collide: no two files have the same segment or pack.
+/// collide: no two files have the same segment or shared block.
 pub fn add_backlog(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
     copy_messages(source, target)?;
     let stored = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?.stored_bytes;

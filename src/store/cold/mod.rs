@@ -13,10 +13,10 @@ pub(crate) mod copy;
 pub(crate) mod create;
 pub(crate) mod database;
 pub(crate) mod filter;
-pub(crate) mod packs;
 pub(crate) mod read;
 pub(crate) mod repack;
 pub(crate) mod segment;
+pub(crate) mod shared_blocks;
 pub(crate) mod upgrade;
 pub(crate) mod write;
 
@@ -45,7 +45,7 @@ pub(crate) const SEGMENT_INDEX: TableDefinition<&SegmentKey, &[u8]> = TableDefin
 pub(crate) const FILTER: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_filter");
 /// Chunks of large messages.
 pub const BODY: TableDefinition<&[u8; 16], &[u8]> = TableDefinition::new("body");
-/// How many segments refer to a pack, and its stored size.
+/// How many segments refer to a shared block, and its stored size.
 pub(crate) const SHARE: TableDefinition<u64, &[u8]> = TableDefinition::new("share");
 /// Settled state and counters of each queue.
 pub const QUEUE: TableDefinition<u32, &[u8]> = TableDefinition::new("queue");
@@ -77,10 +77,10 @@ pub struct Meta {
     pub next_queue: u32,
     /// The newest time seen.
     pub newest_wall: Wall,
-    /// Bytes of segments, chunks, packs and rows.
+    /// Bytes of segments, chunks, shared blocks and rows.
     pub stored_bytes: u64,
-    /// The lowest pack number that was never used.
-    pub next_pack: u64,
+    /// The lowest shared block number that was never used.
+    pub next_shared_block: u64,
 }
 
 impl Meta {
@@ -94,7 +94,7 @@ impl Meta {
             u64::from(self.next_queue),
             self.newest_wall.0,
             self.stored_bytes,
-            self.next_pack,
+            self.next_shared_block,
         ];
         for n in numbers {
             put_varint(&mut out, n);
@@ -111,8 +111,8 @@ impl Meta {
             next_queue: u32::try_from(next()?).ok()?,
             newest_wall: Wall(next()?),
             stored_bytes: next()?,
-            // Format 1 has no packs.
-            next_pack: next().unwrap_or(0),
+            // Format 1 has no shared blocks.
+            next_shared_block: next().unwrap_or(0),
         })
     }
 }

@@ -15,12 +15,12 @@ use tidegate_model::{Message, QueueId, Seq};
 use super::filter::pending::{PendingFilter, PendingFilters};
 use super::filter::table::{SegmentQuery, wanted};
 use super::filter::{ALL, Buckets};
-use super::packs::PackLocation;
 use super::repack::inline;
 use super::segment::{
-    Index, PACKS, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, chunk_key, segment_key, split_key,
-    unpack, unpack_buckets,
+    Index, SHARED_BLOCKS, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, chunk_key, segment_key,
+    split_key, unpack, unpack_buckets,
 };
+use super::shared_blocks::SharedBlockLocation;
 use super::write::decode_share;
 use super::{BODY, Cold, FILTER, SEGMENT, SEGMENT_INDEX, SHARE, damaged, redb_error};
 use crate::counters::{Counters, add};
@@ -32,7 +32,8 @@ const SEGMENTS_CACHED_MAX: usize = 8;
 
 /// The most memory that cached segments may use; the newest is kept whatever its size. A segment uses about
 /// twice 65,000 bytes, and twenty times that if its messages consist of tiny properties.
-const SEGMENTS_CACHED_BYTES_MAX: usize = READ_CACHE_BYTES as usize - PACKS_CACHED_MAX * VALUE_BYTES_MAX;
+const SEGMENTS_CACHED_BYTES_MAX: usize =
+    READ_CACHE_BYTES as usize - SHARED_BLOCKS_CACHED_MAX * VALUE_BYTES_MAX;
 
 /// Filters that one page request consults, so that other requests get their turn.
 const FILTERS_PER_PAGE_MAX: usize = 4096;
@@ -40,8 +41,8 @@ const FILTERS_PER_PAGE_MAX: usize = 4096;
 /// Bound on the preallocation for a large message, whose length may be damaged.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// Cached packs; each takes at most 65,000 bytes.
-const PACKS_CACHED_MAX: usize = 8;
+/// Cached shared blocks; each takes at most 65,000 bytes.
+const SHARED_BLOCKS_CACHED_MAX: usize = 8;
 
 /// Large shared messages that are remembered by weak references.
 const LARGE_CACHED_MAX: usize = 64;
@@ -123,8 +124,8 @@ pub struct Source<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct FileReader {
     kept: Vec<CachedSegment>,
-    packs: Vec<(u64, Bytes)>,
-    /// Recently read large messages by pack number, the latest last, so that their consumers share one copy.
+    shared_blocks: Vec<(u64, Bytes)>,
+    /// Recently read large messages by shared block number, the latest last, so that their consumers share one copy.
     large: heapless::Deque<(u64, Weak<Vec<u8>>), LARGE_CACHED_MAX>,
     /// The [generation](super::Cold::generation) of the cached segments.
     generation: u64,
@@ -350,38 +351,46 @@ impl FileReader {
                 self.large_body(database, tables, place)
             }
             StoredBody::Shared(place) => {
-                let pack = self.pack(database, tables, place)?;
+                let shared_block = self.pack(database, tables, place)?;
                 let end = u64::from(place.at) + u64::from(place.len);
-                let Some(pack) = pack.filter(|pack| end <= pack.len() as u64) else { return Ok(None) };
-                let record = pack.slice(place.at as usize..end as usize);
-                // Copied unless it is the whole pack: the consumer may hold one message for long.
-                let record = if record.len() < pack.len() { Bytes::copy_from_slice(&record) } else { record };
+                let Some(shared_block) = shared_block.filter(|shared_block| end <= shared_block.len() as u64)
+                else {
+                    return Ok(None);
+                };
+                let record = shared_block.slice(place.at as usize..end as usize);
+                // Copied unless it is the whole shared block: the consumer may hold one message for long.
+                let record =
+                    if record.len() < shared_block.len() { Bytes::copy_from_slice(&record) } else { record };
                 Ok(Message::decode(&record).ok())
             }
         }
     }
 
-    /// A large message, which has a pack of its own.
+    /// A large message, which has a shared block of its own.
     fn large_body(
         &mut self,
         database: &redb::Database,
         tables: &mut Option<Tables>,
-        place: &PackLocation,
+        place: &SharedBlockLocation,
     ) -> Result<Option<Message>, StoreError> {
-        let known = self.large.iter().find(|(pack, _)| *pack == place.pack);
+        let known = self.large.iter().find(|(shared_block, _)| *shared_block == place.shared_block);
         let record = match known.and_then(|(_, record)| record.upgrade()) {
             Some(record) => record,
             None => {
                 let len = u64::from(place.len);
-                let Some(record) = read_chunks(open(database, tables)?, PACKS, place.pack, len)? else {
+                let Some(record) =
+                    read_chunks(open(database, tables)?, SHARED_BLOCKS, place.shared_block, len)?
+                else {
                     return Ok(None);
                 };
                 let record = Arc::new(record);
-                self.large.retain(|(pack, record)| *pack != place.pack && record.strong_count() > 0);
+                self.large.retain(|(shared_block, record)| {
+                    *shared_block != place.shared_block && record.strong_count() > 0
+                });
                 if self.large.is_full() {
                     self.large.pop_front();
                 }
-                self.large.push_back((place.pack, Arc::downgrade(&record))).expect("room was made");
+                self.large.push_back((place.shared_block, Arc::downgrade(&record))).expect("room was made");
                 record
             }
         };
@@ -392,23 +401,23 @@ impl FileReader {
         &mut self,
         database: &redb::Database,
         tables: &mut Option<Tables>,
-        place: &PackLocation,
+        place: &SharedBlockLocation,
     ) -> Result<Option<Bytes>, StoreError> {
-        if let Some(at) = self.packs.iter().position(|(id, _)| *id == place.pack) {
-            self.packs[at..].rotate_left(1);
-            return Ok(self.packs.last().map(|(_, pack)| pack.clone()));
+        if let Some(at) = self.shared_blocks.iter().position(|(id, _)| *id == place.shared_block) {
+            self.shared_blocks[at..].rotate_left(1);
+            return Ok(self.shared_blocks.last().map(|(_, shared_block)| shared_block.clone()));
         }
         let tables = open(database, tables)?;
-        let row = tables.share.get(place.pack).map_err(redb_error("read"))?;
+        let row = tables.share.get(place.shared_block).map_err(redb_error("read"))?;
         let Some((_, bytes)) = row.and_then(|row| decode_share(row.value())) else { return Ok(None) };
-        let pack = read_chunks(tables, PACKS, place.pack, bytes)?.map(Bytes::from);
-        if let Some(pack) = &pack {
-            if self.packs.len() >= PACKS_CACHED_MAX {
-                self.packs.remove(0);
+        let shared_block = read_chunks(tables, SHARED_BLOCKS, place.shared_block, bytes)?.map(Bytes::from);
+        if let Some(shared_block) = &shared_block {
+            if self.shared_blocks.len() >= SHARED_BLOCKS_CACHED_MAX {
+                self.shared_blocks.remove(0);
             }
-            self.packs.push((place.pack, pack.clone()));
+            self.shared_blocks.push((place.shared_block, shared_block.clone()));
         }
-        Ok(pack)
+        Ok(shared_block)
     }
 }
 
@@ -520,7 +529,7 @@ pub(crate) fn is_settled(runs: &mut &[(Seq, Seq)], seq: Seq) -> bool {
     false
 }
 
-/// The `len` bytes in the chunks of one large message or pack; `None` when they are not there.
+/// The `len` bytes in the chunks of one large message or shared block; `None` when they are not there.
 fn read_chunks(
     tables: &Tables,
     queue: QueueId,

@@ -17,12 +17,12 @@ use redb::ReadableTable;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::{Message, QueueId, Seq};
 
-use super::packs::Shares;
 use super::read::{find, is_settled};
 use super::segment::{
     Index, SEGMENT_MESSAGES_MAX, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, segment_key,
     split_key, unpack,
 };
+use super::shared_blocks::Shares;
 use super::write::{Tables, Written, decode_share, encode_share};
 use super::{damaged, redb_error};
 use crate::error::StoreError;
@@ -95,8 +95,8 @@ impl Tables<'_> {
             }
         }
         self.write_rest(&mut repack, written)?;
-        for pack in &repack.released {
-            self.release_pack(*pack, written)?;
+        for shared_block in &repack.released {
+            self.release_shared_block(*shared_block, written)?;
         }
         // With segments in several files the first one here tells nothing of the queue.
         let first = if plan.is_scattered { Some(0) } else { self.first_segment(plan.queue)? };
@@ -205,8 +205,8 @@ impl Tables<'_> {
         let (count, index, value) = packer.pack(&repack.entries, &Shares::default());
         self.insert_segment(&key, &index, value, &mut written.meta)?;
         self.packer = packer;
-        for pack in &index.packs {
-            self.retain_pack(*pack)?;
+        for shared_block in &index.shared_blocks {
+            self.retain_shared_block(*shared_block)?;
         }
         if let Some(indexed) = &repack.indexed
             && let Some(messages) = inline(&repack.entries[..count])
@@ -219,13 +219,13 @@ impl Tables<'_> {
         Ok(())
     }
 
-    /// Increments the reference count of `pack`.
-    fn retain_pack(&mut self, pack: u64) -> Result<(), StoreError> {
-        let row = self.share.get(pack).map_err(redb_error("read"))?;
+    /// Increments the reference count of `shared_block`.
+    fn retain_shared_block(&mut self, shared_block: u64) -> Result<(), StoreError> {
+        let row = self.share.get(shared_block).map_err(redb_error("read"))?;
         let (references, bytes) =
             row.and_then(|row| decode_share(row.value())).ok_or_else(|| damaged("a pack's count"))?;
         let row = encode_share(references + 1, bytes);
-        self.share.insert(pack, row.as_slice()).map_err(redb_error("write"))?;
+        self.share.insert(shared_block, row.as_slice()).map_err(redb_error("write"))?;
         Ok(())
     }
 
@@ -255,7 +255,7 @@ impl Repack {
         self.bytes += live.iter().map(weight).sum::<usize>();
         self.entries.extend(live);
         self.end = index.last + 1;
-        self.released.extend(&index.packs);
+        self.released.extend(&index.shared_blocks);
         self.removed += 1;
     }
 
@@ -265,7 +265,7 @@ impl Repack {
     }
 }
 
-/// The messages of `entries`; `None` if any is stored outside its segment, in chunks or in a pack.
+/// The messages of `entries`; `None` if any is stored outside its segment, in chunks or in a shared block.
 pub(crate) fn inline(entries: &[StoredEntry]) -> Option<Vec<&Message>> {
     let mut messages = Vec::with_capacity(entries.len());
     for entry in entries {

@@ -5,15 +5,15 @@
 //! segment value  entry*, or compressed (see the module `compress`).
 //!                entry: gap varint | options | (length << 1 | chunked) varint | message, unless chunked
 //!                gap: settled messages since the previous entry
-//!                (length 0, chunked): pack varint, place varint and length varint of a shared message follow
+//!                (length 0, chunked): shared block varint, place varint and length varint of a shared message follow
 //! index value    last u64 | count u32 | chunked u32 | stored u64 | earliest expiry u64, little-endian,
-//!                then the packs that are referred to, ascending: varints, each less the one before
+//!                then the shared blocks that are referred to, ascending: varints, each less the one before
 //! body key       queue u32 | seq u64 | chunk u32, big-endian; value: at most 65,000 bytes of a message
-//!                queue 0 (none has that number) | pack u64 | chunk u32: a pack
-//! share          pack u64 -> segments that refer to it varint | stored bytes varint
+//!                queue 0 (none has that number) | shared block u64 | chunk u32: a shared block
+//! share          shared block u64 -> segments that refer to it varint | stored bytes varint
 //! ```
 //! Values stay just below redb's page sizes, which are powers of two. A segment is never changed, only
-//! removed, or repacked with others without what is settled (see `repack`); a pack is removed with the
+//! removed, or repacked with others without what is settled (see `repack`); a shared block is removed with the
 //! last segment that refers to it.
 
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use tidegate_model::{DeliveryOptions, Message, QueueId, Seq};
 
 use super::compress::{Compressor, plain};
 use super::filter::{ALL, BUCKET_MESSAGES, Buckets};
-use super::packs::{PackLocation, Shares};
+use super::shared_blocks::{SharedBlockLocation, Shares};
 use crate::hot::CheckpointEntry;
 use crate::media::layout::{le32, le64};
 
@@ -36,8 +36,8 @@ pub(crate) const INLINE_BYTES_MAX: usize = 60_000;
 /// The most messages in one segment. This bounds a reader's memory when messages are tiny or shared.
 pub(crate) const SEGMENT_MESSAGES_MAX: usize = 2048;
 
-/// The queue under whose number packs are stored.
-pub(crate) const PACKS: QueueId = QueueId(0);
+/// The queue under whose number shared blocks are stored.
+pub(crate) const SHARED_BLOCKS: QueueId = QueueId(0);
 
 /// Sizes just under redb's page sizes, largest first.
 pub(crate) const FILL_BYTES: [usize; 5] = [VALUE_BYTES_MAX, 32_600, 16_300, 8_100, 4_050];
@@ -78,8 +78,8 @@ pub struct Index {
     /// A lower bound on the expiry times of the segment's messages, in milliseconds; `u64::MAX` if none
     /// expires.
     pub min_expiry: u64,
-    /// The packs that the segment refers to, ascending.
-    pub packs: Vec<u64>,
+    /// The shared blocks that the segment refers to, ascending.
+    pub shared_blocks: Vec<u64>,
 }
 
 pub(crate) const INDEX_BYTES: usize = 32;
@@ -100,8 +100,8 @@ pub enum Body<'a> {
     Inline(&'a Message),
     /// The segment has only the message's length; the bytes are in chunk rows.
     Chunked(u64),
-    /// The segment has only the message's location in a pack.
-    Shared(PackLocation),
+    /// The segment has only the message's location in a shared block.
+    Shared(SharedBlockLocation),
 }
 
 fn expiry(message: &Message) -> u64 {
@@ -160,16 +160,16 @@ impl Packable for StoredEntry {
 
 impl Index {
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(INDEX_BYTES + 2 * self.packs.len());
+        let mut out = Vec::with_capacity(INDEX_BYTES + 2 * self.shared_blocks.len());
         out.extend_from_slice(&self.last.to_le_bytes());
         out.extend_from_slice(&self.count.to_le_bytes());
         out.extend_from_slice(&self.chunked.to_le_bytes());
         out.extend_from_slice(&self.stored.to_le_bytes());
         out.extend_from_slice(&self.min_expiry.to_le_bytes());
         let mut before = 0;
-        for pack in &self.packs {
-            put_varint(&mut out, pack - before);
-            before = *pack;
+        for shared_block in &self.shared_blocks {
+            put_varint(&mut out, shared_block - before);
+            before = *shared_block;
         }
         out
     }
@@ -177,11 +177,11 @@ impl Index {
     /// Decodes a segment's index; `None` if it is malformed.
     pub fn decode(raw: &[u8]) -> Option<Self> {
         let (fixed, mut list) = raw.split_at_checked(INDEX_BYTES)?;
-        let mut packs = Vec::new();
-        let mut pack = 0u64;
+        let mut shared_blocks = Vec::new();
+        let mut shared_block = 0u64;
         while !list.is_empty() {
-            pack = pack.checked_add(take_varint(&mut list)?)?;
-            packs.push(pack);
+            shared_block = shared_block.checked_add(take_varint(&mut list)?)?;
+            shared_blocks.push(shared_block);
         }
         Some(Self {
             last: le64(fixed),
@@ -189,7 +189,7 @@ impl Index {
             chunked: le32(&fixed[12..]),
             stored: le64(&fixed[16..]),
             min_expiry: le64(&fixed[24..]),
-            packs,
+            shared_blocks,
         })
     }
 }
@@ -244,21 +244,27 @@ impl Packer {
 pub(crate) fn index_of(entries: &[impl Packable], shares: &Shares, len: usize) -> Index {
     let last = entries[entries.len() - 1].seq();
     let count = u32::try_from(entries.len()).expect("a segment's messages are bounded");
-    let mut index =
-        Index { last, count, chunked: 0, stored: len as u64, min_expiry: u64::MAX, packs: Vec::new() };
+    let mut index = Index {
+        last,
+        count,
+        chunked: 0,
+        stored: len as u64,
+        min_expiry: u64::MAX,
+        shared_blocks: Vec::new(),
+    };
     for entry in entries {
         index.min_expiry = index.min_expiry.min(entry.expires());
         match entry.body(shares) {
             Body::Inline(_) => {}
-            Body::Shared(place) => index.packs.push(place.pack),
+            Body::Shared(place) => index.shared_blocks.push(place.shared_block),
             Body::Chunked(len) => {
                 index.chunked += 1;
                 index.stored += len;
             }
         }
     }
-    index.packs.sort_unstable();
-    index.packs.dedup();
+    index.shared_blocks.sort_unstable();
+    index.shared_blocks.dedup();
     index
 }
 
@@ -266,7 +272,7 @@ fn put_body(body: &Body<'_>, out: &mut Vec<u8>) {
     match body {
         Body::Shared(place) => {
             out.push(SHARED_WORD);
-            for number in [place.pack, u64::from(place.at), u64::from(place.len)] {
+            for number in [place.shared_block, u64::from(place.at), u64::from(place.len)] {
                 put_varint(out, number);
             }
         }
@@ -300,8 +306,8 @@ pub enum StoredBody {
     Inline(Message),
     /// In chunk rows, this many bytes.
     Chunked(u64),
-    /// In a pack.
-    Shared(PackLocation),
+    /// In a shared block.
+    Shared(SharedBlockLocation),
 }
 
 /// One message of a segment.
@@ -364,11 +370,11 @@ pub(crate) fn unpack_buckets(
     Ok(entries)
 }
 
-fn take_place(input: &mut &[u8]) -> Result<PackLocation, BadRecord> {
+fn take_place(input: &mut &[u8]) -> Result<SharedBlockLocation, BadRecord> {
     let mut number = || take_varint(input).ok_or(BadRecord("shared message"));
-    let pack = number()?;
+    let shared_block = number()?;
     let at = number()?;
     let len = number()?;
     let narrow = |n: u64| u32::try_from(n).map_err(|_| BadRecord("shared message"));
-    Ok(PackLocation { pack, at: narrow(at)?, len: narrow(len)? })
+    Ok(SharedBlockLocation { shared_block, at: narrow(at)?, len: narrow(len)? })
 }

@@ -13,7 +13,7 @@ use crate::media::layout::FORMAT_VERSION;
 type Step = fn(&redb::WriteTransaction) -> Result<(), StoreError>;
 
 /// The step at index N leads from format N + 1 to N + 2.
-const STEPS: [Step; FORMAT_VERSION as usize - 1] = [add_packs, allow_compressed_segments];
+const STEPS: [Step; FORMAT_VERSION as usize - 1] = [add_shared_blocks, allow_compressed_segments];
 
 /// Runs all steps from the format `found` on; the caller then writes the superblock.
 pub fn run(cold: &Cold, found: u32) -> Result<(), StoreError> {
@@ -27,8 +27,8 @@ pub fn run(cold: &Cold, found: u32) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Segments and rows of format 1 mean the same in format 2; only the packs' table is new.
-fn add_packs(tx: &redb::WriteTransaction) -> Result<(), StoreError> {
+/// Segments and rows of format 1 mean the same in format 2; only the shared blocks' table is new.
+fn add_shared_blocks(tx: &redb::WriteTransaction) -> Result<(), StoreError> {
     tx.open_table(SHARE).map(drop).map_err(redb_error("create its tables"))
 }
 

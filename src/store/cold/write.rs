@@ -9,10 +9,11 @@ use tidegate_model::{Message, QueueId, Seq};
 
 use super::backlog_ids::KNOWN_KEY;
 use super::filter::pending::{LentFilters, PendingFilter};
-use super::packs::Shares;
 use super::segment::{
-    INLINE_BYTES_MAX, Index, PACKS, Packer, SegmentKey, VALUE_BYTES_MAX, chunk_key, segment_key, split_key,
+    INLINE_BYTES_MAX, Index, Packer, SHARED_BLOCKS, SegmentKey, VALUE_BYTES_MAX, chunk_key, segment_key,
+    split_key,
 };
+use super::shared_blocks::Shares;
 use super::{
     BODY, Cold, DELETED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
     encode_queue, redb_error,
@@ -37,8 +38,8 @@ pub struct Written {
     pub messages: u64,
     /// Segments removed.
     pub removed: u64,
-    /// Packs of shared messages written.
-    pub packs: u64,
+    /// Shared blocks written.
+    pub shared_blocks: u64,
     /// Queues that were repacked.
     pub packed: Vec<PackedQueue>,
     /// Segments that were repacked.
@@ -88,15 +89,15 @@ pub(crate) fn write_checkpoint(
         next_queue: snapshot.next_queue,
         newest_wall: snapshot.newest_wall,
         stored_bytes: before.stored_bytes,
-        next_pack: before.next_pack,
+        next_shared_block: before.next_shared_block,
     };
     let mut written = Written { meta, ..Written::default() };
     let filters;
     {
         let mut tables = Tables::open(&tx)?;
         tables.packing = snapshot.packing;
-        tables.shares = Shares::plan(&snapshot.queues, written.meta.next_pack);
-        tables.write_packs(&mut written)?;
+        tables.shares = Shares::plan(&snapshot.queues, written.meta.next_shared_block);
+        tables.write_shared_blocks(&mut written)?;
         for plan in &snapshot.queues {
             let done = tables.write_queue(plan, &mut written)?;
             written.queues.push(done);
@@ -133,7 +134,7 @@ pub(crate) struct Tables<'tx> {
     pub(crate) deleted: Table<'tx, u32, ()>,
     row: Table<'tx, &'static [u8], &'static [u8]>,
     pub(crate) shares: Shares,
-    /// Segments that refer to each new pack.
+    /// Segments that refer to each new shared block.
     references: HashMap<u64, u64>,
     pub(crate) packer: Packer,
     /// Filters of new segments.
@@ -220,8 +221,8 @@ impl<'tx> Tables<'tx> {
                 let messages: Vec<&Message> = now.iter().map(|entry| &entry.message).collect();
                 self.make_filter(indexed, &key, &index, &messages);
             }
-            for pack in &index.packs {
-                *self.references.entry(*pack).or_default() += 1;
+            for shared_block in &index.shared_blocks {
+                *self.references.entry(*shared_block).or_default() += 1;
             }
             entries = rest;
             segments += 1;
@@ -270,57 +271,61 @@ impl<'tx> Tables<'tx> {
         Ok(())
     }
 
-    pub(crate) fn write_packs(&mut self, written: &mut Written) -> Result<(), StoreError> {
+    pub(crate) fn write_shared_blocks(&mut self, written: &mut Written) -> Result<(), StoreError> {
         let shares = std::mem::take(&mut self.shares);
         let mut buffer = std::mem::take(&mut self.buffer);
-        for pack in shares.packs() {
+        for shared_block in shares.shared_blocks() {
             buffer.clear();
-            match pack.messages.as_slice() {
+            match shared_block.messages.as_slice() {
                 [large] if large.size() as usize > INLINE_BYTES_MAX => {
-                    self.write_large(PACKS, pack.id, large)?
+                    self.write_large(SHARED_BLOCKS, shared_block.id, large)?
                 }
                 messages => {
                     for message in messages {
                         message.encode(&mut buffer);
                     }
-                    let key = chunk_key(PACKS, pack.id, 0);
+                    let key = chunk_key(SHARED_BLOCKS, shared_block.id, 0);
                     self.body.insert(&key, buffer.as_slice()).map_err(redb_error("write"))?;
                 }
             }
-            written.meta.next_pack = pack.id + 1;
-            written.meta.stored_bytes += pack.bytes();
-            written.packs += 1;
+            written.meta.next_shared_block = shared_block.id + 1;
+            written.meta.stored_bytes += shared_block.bytes();
+            written.shared_blocks += 1;
         }
         self.shares = shares;
         self.buffer = buffer;
         Ok(())
     }
 
-    /// Writes the reference count of each new pack. All segments that refer to the packs must be written
-    /// first.
+    /// Writes the reference count of each new shared block. All segments that refer to the shared blocks must
+    /// be written first.
     pub(crate) fn write_shares(&mut self) -> Result<(), StoreError> {
-        for pack in self.shares.packs() {
-            let references = self.references.get(&pack.id).copied().unwrap_or(0);
+        for shared_block in self.shares.shared_blocks() {
+            let references = self.references.get(&shared_block.id).copied().unwrap_or(0);
             assert!(references > 0, "a pack is made for segments of this checkpoint");
-            let row = encode_share(references, pack.bytes());
-            self.share.insert(pack.id, row.as_slice()).map_err(redb_error("write"))?;
+            let row = encode_share(references, shared_block.bytes());
+            self.share.insert(shared_block.id, row.as_slice()).map_err(redb_error("write"))?;
         }
         Ok(())
     }
 
-    /// Drops one reference to `pack`, and the pack with the last one.
-    pub(crate) fn release_pack(&mut self, pack: u64, written: &mut Written) -> Result<(), StoreError> {
-        let row = self.share.get(pack).map_err(redb_error("read"))?;
+    /// Drops one reference to `shared_block`, and the shared block with the last one.
+    pub(crate) fn release_shared_block(
+        &mut self,
+        shared_block: u64,
+        written: &mut Written,
+    ) -> Result<(), StoreError> {
+        let row = self.share.get(shared_block).map_err(redb_error("read"))?;
         let (references, bytes) =
             row.and_then(|row| decode_share(row.value())).ok_or_else(|| damaged("a pack's count"))?;
         if references > 1 {
             let row = encode_share(references - 1, bytes);
-            self.share.insert(pack, row.as_slice()).map_err(redb_error("write"))?;
+            self.share.insert(shared_block, row.as_slice()).map_err(redb_error("write"))?;
             return Ok(());
         }
-        self.share.remove(pack).map_err(redb_error("remove"))?;
+        self.share.remove(shared_block).map_err(redb_error("remove"))?;
         written.meta.stored_bytes = written.meta.stored_bytes.saturating_sub(bytes);
-        self.remove_bodies(PACKS, pack, pack)
+        self.remove_bodies(SHARED_BLOCKS, shared_block, shared_block)
     }
 
     pub(crate) fn remove_bodies(&mut self, queue: QueueId, first: u64, last: u64) -> Result<(), StoreError> {
@@ -373,8 +378,8 @@ impl<'tx> Tables<'tx> {
             let (queue, first) = split_key(key);
             self.remove_bodies(queue, first, index.last)?;
         }
-        for pack in &index.packs {
-            self.release_pack(*pack, written)?;
+        for shared_block in &index.shared_blocks {
+            self.release_shared_block(*shared_block, written)?;
         }
         Ok(())
     }
@@ -432,7 +437,7 @@ impl<'tx> Tables<'tx> {
     }
 }
 
-/// Encodes a pack's reference count and stored size as two varints.
+/// Encodes a shared block's reference count and stored size as two varints.
 pub(crate) fn encode_share(references: u64, bytes: u64) -> Vec<u8> {
     let mut out = Vec::new();
     put_varint(&mut out, references);
@@ -440,7 +445,7 @@ pub(crate) fn encode_share(references: u64, bytes: u64) -> Vec<u8> {
     out
 }
 
-/// How many segments refer to a pack, and its stored size.
+/// How many segments refer to a shared block, and its stored size.
 pub(crate) fn decode_share(mut raw: &[u8]) -> Option<(u64, u64)> {
     Some((take_varint(&mut raw)?, take_varint(&mut raw)?))
 }

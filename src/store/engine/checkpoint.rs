@@ -44,7 +44,7 @@ pub enum Outcome {
 pub fn run(shared: &Shared, backlogs: &Backlogs, mut snapshot: Snapshot) -> Result<Outcome, StoreError> {
     // Messages must be durable in the backlog files before the main file refers to them.
     let moved = backlogs.write(shared, &mut snapshot);
-    let before = Meta { next_pack: moved.next_pack, ..*shared.meta() };
+    let before = Meta { next_shared_block: moved.next_shared_block, ..*shared.meta() };
     match write_own(shared, backlogs, &before, &snapshot) {
         Ok(mut written) => {
             written.again |= moved.again;
@@ -90,7 +90,7 @@ fn finish(shared: &Shared, backlogs: &Backlogs, snapshot: &Snapshot, written: &W
     drop(hot);
     add(&shared.counters.checkpoints, 1);
     add(&shared.counters.messages_folded, written.messages);
-    add(&shared.counters.packs_written, written.packs);
+    add(&shared.counters.packs_written, written.shared_blocks);
     add(&shared.counters.segments_removed, written.removed);
     add(&shared.counters.filter_bytes, written.filter_bytes);
     add(&shared.counters.segments_packed, written.packed_segments);

@@ -21,7 +21,7 @@ pub const BLOCK_BYTES: u64 = 4096;
 
 /// The format that this program writes; it brings older ones up to this one, see [`crate::cold::upgrade`].
 ///
-/// 1: the first. 2: packs of messages that several queues want. 3: compressed segments.
+/// 1: the first. 2: shared blocks of messages that several queues want. 3: compressed segments.
 pub(crate) const FORMAT_VERSION: u32 = 3;
 
 /// The format of backlog files, and of a main file that has messages in them. Older releases would take these

@@ -57,7 +57,7 @@ fn a_check_names_an_index_that_contradicts_its_segment() {
         (vec![0], "the index of segment 1 cannot be read"),
         (Index { last: 0, ..index() }.encode(), "segment 1 is out of order"),
         (Index { last: MESSAGES + 1, ..index() }.encode(), "a segment ends behind the checkpoint"),
-        (Index { packs: vec![7], ..index() }.encode(), "segment 1 refers to other packs"),
+        (Index { shared_blocks: vec![7], ..index() }.encode(), "segment 1 refers to other packs"),
     ] {
         let found = problems_with(&raw);
         assert!(found.contains(said), "{said}: {found}");

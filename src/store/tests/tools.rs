@@ -103,7 +103,7 @@ fn a_check_counts_what_is_there_and_names_what_is_not() {
     let run = Driver::open(options(&path)).unwrap();
     let found = run.store.tools().verify().unwrap();
     assert_eq!((found.queues, found.messages, found.rows), (3, 3 * 3000 - 10, 1));
-    assert!(found.packs > 10 && found.problems.is_empty(), "{found:?}");
+    assert!(found.shared_blocks > 10 && found.problems.is_empty(), "{found:?}");
     run.store.tools().lose_something().unwrap();
     let found = run.store.tools().verify().unwrap();
     assert!(found.problem_count >= 2, "{found:?}");

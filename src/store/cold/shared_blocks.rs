@@ -1,8 +1,8 @@
-//! Packs: a checkpoint stores a message once, however many queues want it.
+//! Shared blocks: a checkpoint stores a message once, however many queues want it.
 //!
-//! A pack holds messages that the same set of queues wants, so it is removed when the slowest of them is
-//! done. Segments refer to locations in packs, and a pack counts these segments. The count changes in the
-//! transaction that writes or removes the segment.
+//! A shared block holds messages that the same set of queues wants, so it is removed when the slowest of them is
+//! done. Segments refer to locations in shared blocks, and a shared block counts these segments. The count
+//! changes in the transaction that writes or removes the segment.
 //!
 //! Bound: the plan lives for one checkpoint and covers at most the WAL's content.
 
@@ -15,46 +15,46 @@ use tidegate_model::Message;
 use super::segment::{INLINE_BYTES_MAX, fill_target};
 use crate::hot::QueuePlan;
 
-/// A pack must save at least this many bytes.
+/// A shared block must save at least this many bytes.
 const SAVED_BYTES_MIN: u64 = 4096;
 
 /// Where a shared message lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PackLocation {
-    pub pack: u64,
-    /// Offset in the pack.
+pub struct SharedBlockLocation {
+    pub shared_block: u64,
+    /// Offset in the shared block.
     pub at: u32,
     pub len: u32,
 }
 
 /// Messages that are stored together, once.
 #[derive(Debug)]
-pub(crate) struct Pack {
-    /// The pack's number, which is never reused.
+pub(crate) struct SharedBlock {
+    /// The shared block's number, which is never reused.
     pub id: u64,
-    /// The messages in their stored order. A large message has a pack of its own.
+    /// The messages in their stored order. A large message has a shared block of its own.
     pub messages: Vec<Message>,
 }
 
-impl Pack {
-    /// The pack's stored size.
+impl SharedBlock {
+    /// The shared block's stored size.
     pub(crate) fn bytes(&self) -> u64 {
         self.messages.iter().map(|message| u64::from(message.size())).sum()
     }
 }
 
-/// The packs that one checkpoint writes, and the location of each shared message in them.
+/// The shared blocks that one checkpoint writes, and the location of each shared message in them.
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
-    places: HashMap<usize, PackLocation>,
-    packs: Vec<Pack>,
+    places: HashMap<usize, SharedBlockLocation>,
+    shared_blocks: Vec<SharedBlock>,
 }
 
 /// Indexes of queues in the snapshot, ascending.
 type QueueSet = SmallVec<[u32; 8]>;
 
 impl Shares {
-    /// Finds the messages that several of the queues want. Packs are numbered from `next` on.
+    /// Finds the messages that several of the queues want. Shared blocks are numbered from `next` on.
     pub(crate) fn plan(queues: &[QueuePlan], next: u64) -> Self {
         let mut shares = Self::default();
         if queues.iter().filter(|plan| !plan.entries.is_empty()).nth(1).is_none() {
@@ -70,13 +70,13 @@ impl Shares {
         shares
     }
 
-    /// The message's location in a pack; `None` if it is not shared.
-    pub(crate) fn place(&self, message: &Message) -> Option<PackLocation> {
+    /// The message's location in a shared block; `None` if it is not shared.
+    pub(crate) fn place(&self, message: &Message) -> Option<SharedBlockLocation> {
         if self.places.is_empty() { None } else { self.places.get(&message.address()).copied() }
     }
 
-    pub(crate) fn packs(&self) -> &[Pack] {
-        &self.packs
+    pub(crate) fn shared_blocks(&self) -> &[SharedBlock] {
+        &self.shared_blocks
     }
 
     fn add(&mut self, messages: &[&Message], next: &mut u64) {
@@ -104,10 +104,11 @@ impl Shares {
         let mut at = 0;
         for message in messages {
             let len = message.size();
-            self.places.insert(message.address(), PackLocation { pack: *next, at, len });
+            self.places.insert(message.address(), SharedBlockLocation { shared_block: *next, at, len });
             at += len;
         }
-        self.packs.push(Pack { id: *next, messages: messages.iter().map(|&m| m.clone()).collect() });
+        self.shared_blocks
+            .push(SharedBlock { id: *next, messages: messages.iter().map(|&m| m.clone()).collect() });
         *next += 1;
     }
 }
@@ -171,21 +172,25 @@ mod tests {
     }
 
     #[test]
-    fn messages_share_a_pack_only_with_messages_of_the_same_queues() {
+    fn messages_share_a_block_only_with_messages_of_the_same_queues() {
         let all: Vec<Message> = (0..40).map(|n| numbered(n, 1000)).collect();
         let pick = |one_in: usize| all.iter().step_by(one_in).collect::<Vec<_>>();
         let queues = [queue_plan(1, &pick(1)), queue_plan(2, &pick(2)), queue_plan(3, &pick(4))];
         let shares = Shares::plan(&queues, 7);
-        let packs: Vec<_> = shares.packs().iter().map(|pack| (pack.id, pack.messages.len())).collect();
-        assert_eq!(packs.iter().map(|(_, n)| n).sum::<usize>(), 20);
+        let shared_blocks: Vec<_> = shares
+            .shared_blocks()
+            .iter()
+            .map(|shared_block| (shared_block.id, shared_block.messages.len()))
+            .collect();
+        assert_eq!(shared_blocks.iter().map(|(_, n)| n).sum::<usize>(), 20);
         assert_eq!(
-            packs.iter().map(|(id, _)| *id).collect::<Vec<_>>(),
-            (7..7 + packs.len() as u64).collect::<Vec<_>>()
+            shared_blocks.iter().map(|(id, _)| *id).collect::<Vec<_>>(),
+            (7..7 + shared_blocks.len() as u64).collect::<Vec<_>>()
         );
         for (n, message) in all.iter().enumerate() {
             assert_eq!(shares.place(message).is_some(), n % 2 == 0, "{n}");
         }
-        let place = |n: usize| shares.place(&all[n]).unwrap().pack;
+        let place = |n: usize| shares.place(&all[n]).unwrap().shared_block;
         assert!(place(0) != place(2) && place(2) == place(6) && place(0) == place(4));
     }
 
@@ -196,7 +201,10 @@ mod tests {
         let queues = [queue_plan(1, &[&small, &large]), queue_plan(2, &[&large]), queue_plan(3, &[&small])];
         let shares = Shares::plan(&queues, 1);
         assert_eq!(shares.place(&small), None);
-        assert_eq!(shares.place(&large), Some(PackLocation { pack: 1, at: 0, len: large.size() }));
-        assert!(Shares::plan(&queues[..1], 1).packs().is_empty());
+        assert_eq!(
+            shares.place(&large),
+            Some(SharedBlockLocation { shared_block: 1, at: 0, len: large.size() })
+        );
+        assert!(Shares::plan(&queues[..1], 1).shared_blocks().is_empty());
     }
 }
