@@ -1,7 +1,7 @@
 //! The row that says which queues take nothing of a large transaction, while its messages are published.
 //!
 //! Without the row, a queue that has dropped the first messages would take the rest after a restart. A prepared
-//! transaction has no such row, and neither has one that an older release has committed.
+//! transaction has no such row, and a stored one may lack it.
 
 use tidegate_model::storage::Space;
 use tidegate_model::{DropCause, QueueId};
