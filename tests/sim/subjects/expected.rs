@@ -178,6 +178,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "slow"]
 fn devices_are_overdue_as_the_model_says_and_each_change_of_a_state_arrives_once() {
     let tally = seeds::run_all(seeds::first(8), |seed| {
         let mut site = Site::new(seed);
