@@ -54,3 +54,21 @@ fn an_acl_whose_lines_end_with_cr_alone_does_not_read_as_empty() {
     let done = run_program(&check, folder.path());
     assert!(done.status.code() == Some(2) && done.output.contains("(CR) alone"), "{done:?}");
 }
+
+#[test]
+fn check_names_a_password_file_that_its_bridge_cannot_decode() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().to_str().unwrap();
+    let config = format!("{place}/tidegate.toml");
+    let bridge = "[[bridge]]\nname = 'dc'\nurl = 'mqtt://127.0.0.1:1'\nclient_id = 'g'\nusername = 'ann'\n\
+                  password_file = 'central'\nout = [{ filter = 'a/#' }]\n";
+    fs::write(&config, bridge).unwrap();
+    let marked = in_utf16("quince-17\n");
+
+    for (saved, code) in [(&marked[..], 0), (&marked[2..], 2)] {
+        fs::write(folder.path().join("central"), saved).unwrap();
+        let done = run_program(&["check", "--config", &config, "--data-dir", place], folder.path());
+        assert_eq!(done.status.code(), Some(code), "{done:?}");
+        assert_eq!(done.output.contains("UTF-16 without a byte-order mark"), code == 2, "{done:?}");
+    }
+}

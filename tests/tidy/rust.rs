@@ -69,7 +69,9 @@ fn batch_numbers_stay_in_journal_and_store(file: &File) -> Vec<String> {
         return vec![];
     }
     let found = tokens(&file.text).into_iter().filter(|token| token.text == "BatchId");
-    found.map(|token| finding(file, token.line, "`BatchId`: keep a `CommitPoint` and ask the journal")).collect()
+    found
+        .map(|token| finding(file, token.line, "`BatchId`: keep a `CommitPoint` and ask the journal"))
+        .collect()
 }
 
 fn the_hub_tells_protocols_apart_in_one_file(file: &File) -> Vec<String> {
