@@ -1,8 +1,10 @@
 //! Pages in a headless Chromium: MQTT over WSS with MQTT.js, STOMP over WebSocket with @stomp/stompjs.
 //!
 //! The browser takes the gateway's certificate unseen: its CAs are no concern of these tests. A page
-//! is a file, so nothing but the gateway is reached over a network.
+//! comes from 127.0.0.1, because a local listener admits no anonymous page with another origin.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -48,6 +50,32 @@ client.onConnect = () => {
 client.activate()
 </script></body></html>"#;
 
+/// Serves the files of a folder over HTTP.
+fn serve(folder: &Path) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let folder = folder.to_owned();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            // The browser opens connections in advance, on which it may never send a request.
+            let folder = folder.clone();
+            std::thread::spawn(move || answer(stream, &folder));
+        }
+    });
+    address
+}
+
+fn answer(mut stream: TcpStream, folder: &Path) -> std::io::Result<()> {
+    let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    let name = head.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
+    let body = std::fs::read(folder.join(name.trim_start_matches('/')))?;
+
+    let kind = if name.ends_with(".js") { "javascript" } else { "html" };
+    write!(stream, "HTTP/1.0 200 OK\r\nContent-Type: text/{kind}; charset=utf-8\r\n\r\n")?;
+    stream.write_all(&body)
+}
+
 /// A browser, ended with the test.
 struct Browser(Child);
 
@@ -70,7 +98,7 @@ impl Browser {
             ])
             .arg(format!("--user-data-dir={}", folder.join("profile").display()))
             .arg("--remote-debugging-port=0")
-            .arg(format!("file://{}", folder.join("page.html").display()))
+            .arg(format!("http://{}/page.html", serve(folder)))
             .env("HOME", folder)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -28,5 +28,5 @@ fn a_file_that_is_a_mount_point_gains_and_loses_users() {
                   echo b | tidegate passwd inside bob && tidegate passwd --delete inside ann";
     machine.run(ROOT, script, 0);
     let content = std::fs::read_to_string(machine.path("home/outside")).unwrap();
-    assert!(content.starts_with("bob:") && content.lines().count() == 1, "{content}");
+    assert!(content.starts_with("ann:!\nbob:$") && content.lines().count() == 2, "{content}");
 }
