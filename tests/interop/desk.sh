@@ -85,7 +85,7 @@ for file in ca.key KEYFILE; do openssl genrsa -out "$file" 2048 2>/dev/null; don
 openssl req -x509 -key ca.key -subj /CN=authority -out ca.crt
 openssl req -new -key KEYFILE -subj /CN=HOST -out CSRFILE
 tidegate cert server --new-ca --dir "$ETC" >/dev/null
-echo secret | tidegate passwd "$ETC/passwords" ann >/dev/null
+for user in ann pump-1; do echo secret | tidegate passwd "$ETC/passwords" "$user" >/dev/null; done
 serve
 mosquitto_pub -t sensors/a -q 1 -m "for a bridge that is taken out"
 mosquitto_sub -i old-logger -c -q 1 -t 'old/#' -E
