@@ -127,11 +127,14 @@ fn assert_dumps_are_dropped_and_readings_arrive(central: &Site, uplink: SocketAd
     let mut device = site.client("device");
     // Dumps that compress would stay below that half after a checkpoint.
     let mut random = Random::for_test("dumps");
-    for _ in 0..300 {
-        assert_eq!(device.publish(&Message::new("debug/dump", random.bytes(50_000), 1)).unwrap(), 0);
+    // The wait for each reading keeps dumps that the bridge has not yet tried from filling the other half.
+    for level in 0..30 {
+        for _ in 0..10 {
+            assert_eq!(device.publish(&Message::new("debug/dump", random.bytes(50_000), 1)).unwrap(), 0);
+        }
+        device.publish(&Message::new("plant/level", level.to_string(), 1)).unwrap();
+        assert_eq!(reader.message().unwrap().text(), level.to_string());
     }
-    device.publish(&Message::new("plant/level", "7", 1)).unwrap();
-    assert_eq!(reader.message().unwrap().text(), "7");
     eventually("the problem", PATIENCE, || {
         let output = site.command("status").output;
         let parts = ["The bridge dc has dropped", "debug/dump", "queue purge dead-letters"];
