@@ -78,6 +78,7 @@ fn finish(shared: &Shared, backlogs: &Backlogs, snapshot: &Snapshot, written: &W
     if written.removed > 0 || !written.packed.is_empty() {
         shared.cold.next_generation();
     }
+    shared.cold.region().space().note_checkpoint();
     let count = shared.cold.region().page_count();
     let mut hot = shared.hot();
     // Under one lock, so that moved messages are counted exactly once.
@@ -112,6 +113,9 @@ fn no_space(
     serial: u64,
 ) -> Result<Outcome, StoreError> {
     add(&shared.counters.checkpoints_failed, 1);
+    if snapshot.queues.iter().all(|plan| plan.entries.is_empty()) {
+        shared.cold.region().space().note_failed_removal();
+    }
     shared.cold.reopen(|| backlogs.wait_for_space(shared))?;
     shared.scratch.release_unused();
     shared.make_room(0);

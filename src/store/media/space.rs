@@ -39,7 +39,8 @@ const PIECE_PART: u64 = 1024;
 /// The smallest piece of free pages that is moved to the ballast at once. Pieces limit what another program
 /// can take between release and allocation. A piece is otherwise half as large as the ballast so far.
 const REFILL_BYTES_MIN: u64 = 16 << 10;
-/// Refilling the ballast stops once other programs have taken this many of the released bytes.
+/// Refilling the ballast stops once other programs have taken this many of the released bytes, unless
+/// [a removal keeps failing](Space::note_failed_removal).
 const REFILL_LOST_BYTES_MAX: u64 = 128 << 10;
 /// The headroom advances in steps of its length divided by this number, because each step costs a write.
 const HEADROOM_STEP_PART: u64 = 4;
@@ -102,6 +103,8 @@ struct State {
     spared: Range<u64>,
     /// The headroom whose blocks are known to be allocated, as offsets in redb's region.
     headroom: Range<u64>,
+    /// The checkpoints in a row that would only have removed messages, and have found no space.
+    failed_removals: u32,
 }
 
 /// A measurement of the disk space of the file and the scratch file together, in bytes.
@@ -250,6 +253,19 @@ impl Space {
         self.is_stale.store(true, Ordering::Relaxed);
     }
 
+    /// Records that a checkpoint which adds no message has found no space. Only such a checkpoint can end a
+    /// shortage, and each failure loses blocks to other programs. So each repetition doubles what the next
+    /// refill may lose, before many small refills have lost all free pages.
+    pub(crate) fn note_failed_removal(&self) {
+        let mut state = self.state();
+        state.failed_removals = state.failed_removals.saturating_add(1);
+    }
+
+    /// Records that a checkpoint has found the space that it needs.
+    pub(crate) fn note_checkpoint(&self) {
+        self.state().failed_removals = 0;
+    }
+
     /// Checks the disk, and allocates the headroom and as much ballast as leaves room for `need` more bytes.
     pub fn poll(&self, scratch_bytes: u64, need: u64) {
         let mut state = self.state();
@@ -343,7 +359,9 @@ impl Space {
             return false;
         }
         state.headroom = 0..0;
-        let goes_on = |held, lost| held < self.ballast_bytes() && lost < REFILL_LOST_BYTES_MAX;
+        let repetitions = state.failed_removals.saturating_sub(1);
+        let lost_max = REFILL_LOST_BYTES_MAX.saturating_mul(2_u64.saturating_pow(repetitions));
+        let goes_on = |held, lost| held < self.ballast_bytes() && lost < lost_max;
         let mut lost = 0;
         each_free(&mut |free| {
             let mut end = free.end;

@@ -467,7 +467,7 @@ fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
 #[test]
 #[ignore = "slow"]
 fn publishers_are_accepted_after_each_drain_although_another_program_takes_each_freed_block() {
-    let tally = seeds::run_all(seeds_with([133, 226, 278]), |seed| {
+    let tally = seeds::run_all(seeds_with([16, 133, 226, 278]), |seed| {
         let mut random = Random(seed);
         let limits = draw_limits(&mut random);
         // The other program finds an empty store, a growing one or a full one.
