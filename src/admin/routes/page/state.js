@@ -55,6 +55,8 @@ export function changeLogin(login) {
   state.login = { ...state.login, ...login };
   state.logins++;
   state.ended = login.rights ? '' : login.ended ?? 'unknown';
+  // Only a response of the gateway changes a login, so the sign-in form never stands beside "No response".
+  Object.assign(state, { respondedAt: Date.now(), unreachable: false });
   Object.assign(state, { overview: null, locked: false, error: '', result: '' });
   events.dispatchEvent(new Event('login'));
 }
