@@ -47,7 +47,7 @@ fn gateway(folder: &Path, part: u64) -> Gateway {
     let acl = folder.join("acl");
     let script = format!("#!/bin/sh\nexec prlimit --data={CAP_BYTES} '{}' \"$@\"\n", program().display());
     write_script(&capped, &script);
-    let rules: String = (0..1_000).map(|n| format!("deny write plant/line{n}/%c/#\n")).collect();
+    let rules: String = (0..1_000).map(|n| format!("allow write plant/line{n}/%c/#\n")).collect();
     std::fs::write(&acl, format!("allow all #\nallow all $queue/#\n{rules}")).unwrap();
     let limits: String = PI_LIMITS.map(|(key, value)| format!("{key} = {}\n", value / part)).concat();
     let small = if part > 1 {
