@@ -112,8 +112,31 @@ impl MessageOrigin<'_> {
 
     /// Decides on a copy whose queue is at its limit. `oversize` is given if the copy alone exceeds that limit.
     pub(crate) fn at_queue_limit(self, copy: Excess, oversize: Option<Oversize>) -> OverflowOutcome {
-        match (self, copy.by_policy) {
+        match (self, self.without_room(copy)) {
             _ if oversize.is_some_and(|queue| queue.displaces_in_vain) => DropNew,
+            (Self::Will | Self::PreparedCheck, Reject) => DropNew,
+            // If the message joined beyond the limit, the queue would reject the local publishers of its topics.
+            (Self::Bridge(_), Reject) if oversize.is_some() => DropNew,
+            // The site deletes what its receipt confirms, and room for this message never comes.
+            (Self::PackCheck(_), Reject) if oversize.is_some_and(|queue| queue.is_within_limits) => Accept,
+            (Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_), outcome)
+            | (Self::Will | Self::PreparedCheck | Self::Committed { .. }, outcome) => outcome,
+        }
+    }
+
+    /// Decides on a copy whose disk has no room, for the reason `cause`.
+    pub(crate) fn on_full_disk(self, copy: Excess, cause: NoSpace) -> OverflowOutcome {
+        match (self, self.without_room(copy)) {
+            // A will is dropped at its topic's disk limit (`disk_part`), and rejected only by a full disk.
+            (Self::Will | Self::PreparedCheck, Reject) if cause == NoSpace::Part => DropNew,
+            (Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_), outcome)
+            | (Self::Will | Self::PreparedCheck | Self::Committed { .. }, outcome) => outcome,
+        }
+    }
+
+    /// The rules that hold both at a queue's limit and on a full disk.
+    fn without_room(self, copy: Excess) -> OverflowOutcome {
+        match (self, copy.by_policy) {
             // Nothing was promised for QoS 0, so it must not take the room of other publishers.
             (Self::Committed { commit: Commit::Transaction { .. }, .. }, Reject | DropNew)
                 if copy.is_kept =>
@@ -130,36 +153,7 @@ impl MessageOrigin<'_> {
             }
             (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
             (_, Reject) if copy.is_kept => DropNew,
-            (Self::Will | Self::PreparedCheck, Reject) => DropNew,
-            // If the message joined beyond the limit, the queue would reject the local publishers of its topics.
-            (Self::Bridge(_), Reject) if oversize.is_some() => DropNew,
-            // The site deletes what its receipt confirms, and room for this message never comes.
-            (Self::PackCheck(_), Reject) if oversize.is_some_and(|queue| queue.is_within_limits) => Accept,
-            (Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_), by_policy)
-            | (Self::Will | Self::PreparedCheck | Self::Committed { .. }, by_policy) => by_policy,
-        }
-    }
-
-    /// Decides on a copy whose disk has no room, for the reason `cause`.
-    pub(crate) fn on_full_disk(self, copy: Excess, cause: NoSpace) -> OverflowOutcome {
-        match (self, copy.by_policy) {
-            (Self::Committed { commit: Commit::Transaction { .. }, .. }, Reject | DropNew)
-                if copy.is_kept =>
-            {
-                DropNew
-            }
-            (Self::Committed { .. }, Reject) => Accept,
-            (Self::Committed { commit: Commit::Transaction { .. }, .. }, DropNew)
-                if copy.overflow == Overflow::DropTail =>
-            {
-                Accept
-            }
-            (Self::Committed { .. }, DropNew) if copy.has_begun => Accept,
-            (_, Reject) if copy.is_kept => DropNew,
-            // A will is dropped at its topic's disk limit (`disk_part`), and rejected only by a full disk.
-            (Self::Will | Self::PreparedCheck, Reject) if cause == NoSpace::Part => DropNew,
-            (Self::Client(_) | Self::Bridge(_) | Self::Import | Self::PackCheck(_), by_policy)
-            | (Self::Will | Self::PreparedCheck | Self::Committed { .. }, by_policy) => by_policy,
+            (_, by_policy) => by_policy,
         }
     }
 
