@@ -38,6 +38,8 @@ TABLES: dict[str, Callable[[Bench], Table]] = {
     "speed": speed.measure,
     "traffic": traffic.measure,
 }
+# The tables of `--bytes-only`. Their figures do not depend on how fast the program is.
+BYTES = ["card", "home", long_outage.NAME, "traffic"]
 
 
 def existing(text: str) -> Path:
@@ -53,16 +55,16 @@ def parse() -> argparse.Namespace:
         parser.add_argument(option, type=existing, required=True, help=argparse.SUPPRESS)
     for option in ("--sqlite-plugin", "--debian-mosquitto", "--nats"):
         parser.add_argument(option, type=existing, help=argparse.SUPPRESS)
-    # `--long-outage-only` needs no load generator, so the file may be missing.
+    # `--bytes-only` needs no load generator, so the file may be missing.
     parser.add_argument("--load", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--quick", action="store_true")
-    parser.add_argument("--long-outage-only", action="store_true")
+    parser.add_argument("--bytes-only", action="store_true")
     parser.add_argument("tables", nargs="*", metavar="TABLE")
     options = parser.parse_args()
     if unknown := set(options.tables) - set(TABLES):
         parser.error(f"there is no table {', '.join(sorted(unknown))}; there are {', '.join(TABLES)}")
-    if options.long_outage_only and options.tables:
-        parser.error("--long-outage-only measures no other table, so name none")
+    if options.bytes_only and options.tables:
+        parser.error(f"--bytes-only measures {', '.join(BYTES)}, so name no table")
     return options
 
 
@@ -100,9 +102,10 @@ def prepare_sites() -> None:
     make_certificates()
 
 
-def report(bench: Bench, again: list[str]) -> None:
+def report(bench: Bench, again: list[str], bytes_only: bool) -> None:
+    """With `bytes_only`, all other figures stay as the pages have them."""
     page.check_markers(list(TABLES))
-    saved = bench.folder / "report.json"
+    saved = bench.folder / ("bytes.json" if bytes_only else "report.json")
     gateways = list(dict.fromkeys(gateway.title() for gateway in [*bench.gateways(), *bench.mosquittos()]))
     print(f"measuring {'; '.join(gateways)}", flush=True)
     record = Record.begin(bench.program, gateways)
@@ -111,22 +114,18 @@ def report(bench: Bench, again: list[str]) -> None:
     bench.folder.mkdir(parents=True, exist_ok=True)
     record.save(saved)
     prepare_sites()
-    names = again or list(TABLES)
+    needed = BYTES if bytes_only else list(TABLES)
+    names = again or needed
     measure(bench, [name for name in names if name == "site"], record, saved)
     measure(bench, [name for name in names if name != "site"], record, saved)
-    if missing := [name for name in TABLES if name not in record.tables]:
-        command = " ".join(["tests/bench/report", *["--quick"] * bench.quick, *missing])
+    if missing := [name for name in needed if name not in record.tables]:
+        arguments = ["--bytes-only"] if bytes_only else missing
+        command = " ".join(["tests/bench/report", *["--quick"] * bench.quick, *arguments])
         raise NotMeasured(f"no page is written, because tables are missing. To measure them again: {command}")
-    conditions = record.conditions(bench.program)
-    page.write(record.tables, bench, conditions)
-
-
-def report_long_outage(bench: Bench) -> None:
-    """All other figures stay as the pages have them."""
-    page.check_long_outage(bench)
-    print(f"measuring {'; '.join(gateway.title() for gateway in bench.in_long_outage())}", flush=True)
-    prepare_sites()
-    page.write_long_outage(long_outage.measure(bench), bench)
+    if bytes_only:
+        page.write_bytes(record.tables, bench)
+    else:
+        page.write(record.tables, bench, record.conditions(bench.program))
 
 
 def main() -> None:
@@ -143,10 +142,7 @@ def main() -> None:
         nats=NatsLeaf(options.nats) if options.nats else None,
     )
     try:
-        if options.long_outage_only:
-            report_long_outage(bench)
-        else:
-            report(bench, options.tables)
+        report(bench, options.tables, options.bytes_only)
     except NotMeasured as error:
         sys.exit(f"tests/bench/report: {error}")
 

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Sequence
 
+from .record import machine
 from .system import ROOT, NotMeasured
 from .table import Bench, Headline, Table, markdown
 from .tables import card, long_outage
@@ -10,6 +11,9 @@ from .tables import card, long_outage
 MEASUREMENTS = "docs/measurements.md"
 README = "README.md"
 GATEWAY = "docs/gateway.md"
+# The markers of what was measured where: in the whole run, and for the tables that count bytes.
+CONDITIONS = "conditions"
+BYTES_CONDITIONS = "bytes-conditions"
 # The marker of README's table.
 HEADLINES = "headlines"
 END = "<!-- end -->"
@@ -54,52 +58,41 @@ class Page:
 def write(tables: dict[str, Table], bench: Bench, conditions: str) -> None:
     """Writes every figure of the pages."""
     measurements = Page(MEASUREMENTS)
-    measurements.fill({"conditions": conditions} | {name: table.markdown for name, table in tables.items()})
+    measurements.fill({CONDITIONS: conditions})
 
     readme = Page(README)
     readme.fill({HEADLINES: _headlines(tables, bench)})
 
-    _save_with_long_outage(measurements, readme, tables[long_outage.NAME], bench)
+    _save(measurements, readme, tables, bench)
 
 
-def write_long_outage(table: Table, bench: Bench) -> None:
-    """Writes only the figures of the long outage."""
-    _save_with_long_outage(Page(MEASUREMENTS), Page(README), table, bench)
+def write_bytes(tables: dict[str, Table], bench: Bench) -> None:
+    """Writes only the tables that count bytes, and their figures on other pages."""
+    _save(Page(MEASUREMENTS), Page(README), tables, bench)
 
 
 def check_markers(tables: list[str]) -> None:
-    Page(MEASUREMENTS).fill(dict.fromkeys(["conditions", *tables], ""))
+    Page(MEASUREMENTS).fill(dict.fromkeys([CONDITIONS, BYTES_CONDITIONS, *tables], ""))
     Page(README).fill({HEADLINES: ""})
     Page(GATEWAY).fill({long_outage.LAZYTIME: ""})
 
 
-def check_long_outage(bench: Bench) -> None:
-    """The rows must be of the gateways that are measured, or a cell would stand for another program or run."""
-    check_markers([long_outage.NAME])
-    _, rows = Page(MEASUREMENTS).table("card")
-    on_page = [row[0] for row in rows if card.LONG_OUTAGE in row]
-    given = [gateway.title() for gateway in bench.in_long_outage()]
-    if on_page != given:
-        raise NotMeasured(
-            f"{MEASUREMENTS} has the long outage of {'; '.join(on_page)}, and this run would measure "
-            f"{'; '.join(given)}: name the page's NATS in NATS_BIN, or measure all tables"
-        )
-
-
-def _save_with_long_outage(measurements: Page, readme: Page, table: Table, bench: Bench) -> None:
-    """The long outage has a paragraph, some cells in two tables, and a figure on a third page."""
-    measurements.fill({long_outage.NAME: table.markdown})
+def _save(measurements: Page, readme: Page, tables: dict[str, Table], bench: Bench) -> None:
+    """Beside its paragraph, the long outage has some cells in two tables, and a figure on a third page."""
+    measurements.fill({name: table.markdown for name, table in tables.items()})
+    measurements.fill({BYTES_CONDITIONS: f"{bench.plain.build()}, on {machine()}"})
+    outage = tables[long_outage.NAME]
     head, rows = measurements.table("card")
-    _replace_cells(head, [row for row in rows if card.LONG_OUTAGE in row], table.headlines)
+    _replace_cells(head, [row for row in rows if card.LONG_OUTAGE in row], outage.headlines)
     measurements.fill({"card": markdown(head, rows)})
 
     # README's table has a column for each gateway, so it is turned for the change.
     head, rows = _transposed(*readme.table(HEADLINES))
-    _replace_cells(head, rows, table.headlines)
+    _replace_cells(head, rows, [*tables["card"].headlines, *outage.headlines])
     readme.fill({HEADLINES: markdown(*_transposed(head, rows))})
 
     gateway = Page(GATEWAY)
-    gateway.fill(dict(table.quotes))
+    gateway.fill(dict(outage.quotes))
 
     for page in (measurements, readme, gateway):
         page.save(bench)
@@ -123,9 +116,6 @@ def _transposed(head: list[str], rows: list[list[str]]) -> tuple[list[str], list
 def _headlines(tables: dict[str, Table], bench: Bench) -> str:
     """A row for each figure, and a column each for tidegate and Mosquitto."""
     own, peer = bench.plain.title(), bench.mosquitto.title()
-    rows = []
-    for name in ("power-cut", "card", "memory", "site", "speed"):
-        for heading, cells in tables[name].headlines:
-            # Mosquitto saves every 30 minutes by default, and the count of writes ends before that.
-            rows.append([heading, cells[own], "not measured" if heading == card.HEADLINE else cells[peer]])
+    names = ("power-cut", "card", "memory", "site", "speed")
+    rows = [[heading, cells[own], cells[peer]] for name in names for heading, cells in tables[name].headlines]
     return markdown(["on a PC", own, peer], rows)

@@ -93,7 +93,8 @@ def measure(bench: Bench) -> Table:
 
     outage = {gateway.title(): wear for (gateway, case), wear in zip(runs, wears) if case is OUTAGE}
     headlines = [
-        (HEADLINE, {title: _a_day(wear) for title, wear in outage.items()}),
+        # This count ends before a checkpoint, and before Mosquitto saves. Only the long outage gives that figure.
+        (HEADLINE, dict.fromkeys(outage, "not measured")),
         ("acknowledged after", {title: _wait(wear) for title, wear in outage.items()}),
     ]
     return Table(markdown(head, rows), headlines)
@@ -109,10 +110,6 @@ def warm_up_and_window(bench: Bench) -> tuple[int, int]:
 
 def gigabytes(count: float) -> str:
     return figure(round(count / 1e9, 2))
-
-
-def _a_day(wear: Wear) -> str:
-    return f"{gigabytes(wear.bytes_per_day)} GB"
 
 
 def _tidegate(bench: Bench, case: Case) -> Tidegate:

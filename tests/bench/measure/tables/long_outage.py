@@ -3,13 +3,10 @@
 tidegate moves its backlog out of the write-ahead log at a checkpoint, every few minutes. So the count runs from
 the end of one checkpoint to the end of a later one. A window of a fixed length would hold one checkpoint more
 or less, depending on where it begins. A *round* is the time between two checkpoints.
-
-Only bytes are counted, so this needs no quiet machine, and no other table.
 """
 
 import itertools
 import json
-import os
 import time
 from collections.abc import Callable
 from functools import partial
@@ -19,7 +16,6 @@ from .. import readings
 from ..devices import Devices, Publishing
 from ..gateways import Gateway, Tidegate
 from ..jobs import Job
-from ..record import machine
 from ..site import Site, open_site
 from ..system import NotMeasured, run
 from ..table import Bench, Table, figure
@@ -70,7 +66,6 @@ def measure(bench: Bench) -> Table:
 
 def start(bench: Bench) -> Callable[[], Table]:
     """Returns the function that waits for the table."""
-    load_average = os.getloadavg()[0]
     jobs = {gateway.title(): Job(partial(_outage, bench, gateway)) for gateway in bench.in_long_outage()}
     lazy_job = Job(partial(_outage, bench, bench.relaxed, lazytime=True))
 
@@ -89,7 +84,7 @@ def start(bench: Bench) -> Callable[[], Table]:
             (card.HEADLINE, {title: f"{gigabytes} GB" for title, gigabytes in a_day.items()}),
         ]
         saving = f"from {a_day[bench.relaxed.title()]} to {card.gigabytes(lazy.steady.bytes_per_day())} GB"
-        return Table(_paragraph(bench, outages, load_average), columns, [(LAZYTIME, saving)])
+        return Table(_paragraph(bench, outages), columns, [(LAZYTIME, saving)])
 
     return finish
 
@@ -100,14 +95,13 @@ def _each_round(outage: Outage) -> str:
     return f"GB a day at first {outage.early.bytes_per_day() / 1e9:.3f}, and in the rounds {', '.join(rounds)}"
 
 
-def _paragraph(bench: Bench, outages: dict[str, Outage], load_average: float) -> str:
-    """The conditions of this run, and by how much the early window falls short."""
+def _paragraph(bench: Bench, outages: dict[str, Outage]) -> str:
+    """The length of this run, and by how much the early window falls short."""
     plain = outages[bench.plain.title()]
     relaxed = outages[bench.relaxed.title()]
     minutes = [outage.steady.seconds / 60 for outage in outages.values()]
     return (
-        f"That run had {bench.plain.build()}, on {machine()}. The load average before it was {load_average:.1f}. "
-        f"It counted {len(plain.rounds)} checkpoints, and at least {min(minutes):.0f} minutes for each gateway. "
+        f"That run counted {len(plain.rounds)} checkpoints, and at least {min(minutes):.0f} minutes for each gateway. "
         f"The checkpoints added {_shortfall(plain)} to each reading, and {_shortfall(relaxed)} with `relaxed`."
     )
 
