@@ -194,10 +194,11 @@ impl Model {
         }
         let pack = pack::read(&publish.payload).expect("a gateway's pack can be read");
         let numbers = match pack.piece {
-            Some(piece) => {
+            // A small message can go as a single piece, and only large ones have a size of their own.
+            Some(piece) if pack.entries[0].payload.len() < piece.size as usize => {
                 self.messages.iter().position(|one| one.bytes == piece.size as usize).into_iter().collect()
             }
-            None => pack.entries.iter().filter_map(|entry| number(&entry.payload)).collect(),
+            _ => pack.entries.iter().filter_map(|entry| number(&entry.payload)).collect(),
         };
         let retained = pack.entries.iter().filter(|entry| entry.retain);
         (numbers, retained.filter_map(|entry| self.change_of(&entry.topic, &entry.payload)).collect())
