@@ -62,6 +62,26 @@ fn without_an_unpacker_messages_wait_and_status_and_test_say_why() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_site_whose_packs_only_a_wide_subscriber_gets_keeps_them_and_logs_why_once() {
+    let central = Gateway::start();
+    let mut reader = Login::fresh(Version::V5, "reader").keep_alive(0).open(central.address()).unwrap();
+    reader.subscribe("site/#", 1).unwrap();
+    let gateway = GatewayOptions::new().config(&site(&central, true)).start();
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.publish(&Message::new("a", "21.5", 1)).unwrap();
+    assert_eq!(reader.message().unwrap().topic, "site/pack");
+    let warning = "no receipt confirms the packs";
+    gateway.await_line(&[warning, "dc"]);
+
+    assert_eq!(reader.message().unwrap().topic, "site/pack");
+    let _unpacker = unpacker(&central);
+    assert!(gateway.run(&["queue", "retry", "dc"]).status.success());
+    while reader.message().unwrap().payload != b"21.5" {}
+    assert_eq!(gateway.log().matches(warning).count(), 1);
+}
+
+#[test]
 fn status_and_check_name_the_risk_of_packs_without_receipts_unless_the_broker_unpacks_them() {
     for (unpack, receipts, is_at_risk) in [
         ("# no unpacker", false, true),

@@ -13,9 +13,13 @@ use tidegate_model::{DeliveryId, Message, Mono, Priority};
 
 use super::queue::{Member, PackQueue};
 use super::stream::Stream;
+use crate::link::Notice;
 use crate::link::outbox::LinkOutbox;
 use crate::requests::Tag;
 
+const NOT_CONFIRMED: &str = "no receipt confirms the packs, so their messages stay queued. The unpacker must run, \
+                             and the central ACL must allow the pack topic and its receipt topic. \
+                             For details, run tidegate status";
 const OUT_OF_SEQUENCE: &str = "a pack before this one is missing";
 const START_AGAIN: &str = "it lacks the first pieces of a message";
 
@@ -153,13 +157,16 @@ impl Receipts {
     }
 
     /// Gives up the packs whose receipts are overdue, so that their messages are packed and sent anew.
-    pub(super) fn handle_timeout(&mut self, queues: &mut Queues, now: Mono) {
+    /// A long wait is logged once, because the site forwards nothing meanwhile.
+    pub(super) fn handle_timeout(&mut self, queues: &mut Queues, outbox: &mut LinkOutbox, now: Mono) {
         let priorities = self.streams.iter_mut().zip(queues).zip(&mut self.waits);
         for ((stream, queue), wait) in priorities {
             let Some(accepted_at) = queue.accepted_at().filter(|at| stream.deadline(*at) <= now) else {
                 continue;
             };
-            stream.expire(accepted_at, now);
+            if stream.expire(accepted_at, now) {
+                outbox.notice(Notice::Remark(NOT_CONFIRMED.to_owned()));
+            }
             // The unpacker has gone silent, so the reason that it gave earlier is out of date.
             if self.heard_at < Some(accepted_at)
                 && let Some(wait) = wait

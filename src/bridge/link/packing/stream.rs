@@ -175,11 +175,14 @@ impl Stream {
     }
 
     /// Records that no receipt came in time for the pack whose PUBACK came at `accepted_at`. The time waited
-    /// lengthens the following timeouts.
-    pub(super) fn expire(&mut self, accepted_at: Mono, now: Mono) {
+    /// lengthens the following timeouts. Returns whether that time has just reached the shortest full timeout,
+    /// which happens once until a pack is confirmed.
+    pub(super) fn expire(&mut self, accepted_at: Mono, now: Mono) -> bool {
         let stall = self.stall.get_or_insert_default();
+        let was_short = stall.waited_millis < TIMEOUT_MILLIS_MIN;
         stall.waited_millis += now.millis_since(accepted_at.max(self.progress_at));
         stall.was_retried_early = self.early_retry_at.take().is_some_and(|at| at <= now);
+        was_short && stall.waited_millis >= TIMEOUT_MILLIS_MIN
     }
 
     pub(super) fn restart_wait(&mut self, now: Mono) {
