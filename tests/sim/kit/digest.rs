@@ -54,7 +54,14 @@ pub fn add_load(request: &PageRequest, now: Now) {
 
 pub fn add_event(conn: ConnId, event: &ClientEvent, now: Now) {
     add_fields((now, conn));
-    let ClientEvent::Deliver(delivery) = event else { return add_fields(event) };
+    match event {
+        ClientEvent::Deliver(delivery) => add_delivery(delivery),
+        ClientEvent::PackReceipt(message) => add_message(message),
+        _ => add_fields(event),
+    }
+}
+
+fn add_delivery(delivery: &Delivery) {
     let Delivery { id, message, qos, retain, duplicate, subscription_ids, consumer, redeliveries } = delivery;
     add_message(message);
     add_fields((id, qos, retain, duplicate, subscription_ids, consumer, redeliveries));
