@@ -54,19 +54,7 @@ const DOCUMENTS: [&str; 14] = [
 
 /// How the recorded lines begin that are gone or different on purpose, and why. What can break a script has its
 /// upgrade step in the changelog. The list is emptied when the next release is recorded.
-const INTENDED_BREAKS: &[(&str, &str)] = &[
-    ("route POST /queues/move", "/queues/matching/move does the same, with one form of response"),
-    ("route POST /queues/purge", "/queues/matching/purge does the same, with one form of response"),
-    ("field store.commits_here ", "it was always 0"),
-    ("field /store/stats:.commits_here ", "it was always 0"),
-    ("metric tidegate_store_lone_commits_total ", "it was always 0"),
-    ("flag init: --receipts", "it had no effect"),
-    ("default mqtt.copy_per_subscription_id = ", "Node-RED ignores a message without the copies"),
-    (
-        "default access.default = ",
-        "it is the same with an ACL; without one it never applied, and is no longer shown",
-    ),
-];
+const INTENDED_BREAKS: &[(&str, &str)] = &[];
 
 /// All of it.
 pub struct Surface(BTreeSet<String>);
