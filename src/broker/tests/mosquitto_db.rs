@@ -179,6 +179,7 @@ fn a_bridge_gets_the_backlog_of_this_host_or_else_of_the_newest_one() {
             exclusions: vec![],
             live: None,
             keep_qos0: None,
+            best_effort: None,
             sends_ids: false,
             priority: None,
         };

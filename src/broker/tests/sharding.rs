@@ -80,6 +80,7 @@ impl Rig {
             exclusions: vec![],
             live: None,
             keep_qos0: None,
+            best_effort: None,
             sends_ids: false,
             priority,
         };

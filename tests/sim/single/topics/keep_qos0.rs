@@ -37,6 +37,7 @@ pub fn bridge_session() -> LinkSession {
         exclusions: Vec::new(),
         live: None,
         keep_qos0: KeepQos0::new([(BRIDGE_FILTER, true)]),
+        best_effort: None,
         sends_ids: false,
         priority: None,
     }
