@@ -63,6 +63,9 @@ pub struct RetainedMessage {
     pub topic: String,
     /// When the message was published, in milliseconds since 1970.
     pub at: u64,
+    /// Whether `at` is only a guess: the gateway knows the date now, but did not learn it in the boot that stored
+    /// the message.
+    pub time_unknown: bool,
     /// When the message expires, in milliseconds since 1970; `None`: never.
     pub expires: Option<u64>,
     /// The message's quality of service.

@@ -150,7 +150,8 @@ fn shown(messages: &[RetainedMessage], json: bool, screen: Option<Screen>) -> an
         let text = payload(message.text.as_deref(), message.hex.as_deref());
         let topic = plain(&message.topic, 400);
         let text = plain(&text, TEXT_BYTES_MAX);
-        let time = time_column(instant(message.at), screen);
+        let known = time_column(instant(message.at), screen);
+        let time = if message.time_unknown { format!("{:1$}", "time unknown", known.len()) } else { known };
         let _ = writeln!(out, "{time}  {topic}  {} B  {text}", message.bytes);
     }
     Ok(out)
@@ -173,5 +174,12 @@ mod tests {
         assert_eq!(line, "2026-12-24 09:35:02Z  plant/?mode  6 B  a b?[2\n");
         let json = shown(std::slice::from_ref(&message), true, None).unwrap();
         assert_eq!(serde_json::from_str::<RetainedMessage>(&json).unwrap(), message);
+    }
+
+    #[test]
+    fn an_unknown_time_is_marked_in_its_column() {
+        let message = RetainedMessage { topic: "a".into(), time_unknown: true, ..RetainedMessage::default() };
+        let line = shown(&[message], false, None).unwrap();
+        assert!(line.starts_with("time unknown          a  0 B"), "{line}");
     }
 }

@@ -294,7 +294,7 @@
 
 /** @typedef {{ topic: string, at: number, qos: number, bytes: number, text?: string, hex?: string }} Message */
 /** @typedef {Message & { client: string | null, retain: boolean }} WatchedMessage */
-/** @typedef {Message & { expires: number | null }} RetainedMessage */
+/** @typedef {Message & { time_unknown: boolean, expires: number | null }} RetainedMessage */
 /** @typedef {{ number: number, at: number, level: string, text: string }} LogLine */
 
 export {};

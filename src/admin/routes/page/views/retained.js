@@ -43,7 +43,8 @@ const row = (message) => h('li', {},
   h('div', {},
     h('b', {}, message.topic),
     h('pre', {}, payload(message)),
-    h('small', {}, timestamp(message.at), message.expires != null && `, expires ${timestamp(message.expires)}`)),
+    h('small', {}, message.time_unknown ? 'Time unknown' : timestamp(message.at),
+      message.expires != null && `, expires ${timestamp(message.expires)}`)),
   button('Delete…', () => remove(message.topic), { name: message.topic }));
 
 /** @param {string} topic */
