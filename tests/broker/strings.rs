@@ -198,6 +198,27 @@ fn only_what_mqtt_3_acknowledges_on_an_invalid_topic_is_kept_as_a_dead_letter() 
 }
 
 #[test]
+fn a_retained_topic_with_a_control_character_goes_only_to_a_filter_that_has_one() {
+    let gateway = GatewayOptions::new().config("[mqtt]\n").start();
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    for (topic, payload) in [("hall\r/a", "stray"), ("yard", "end")] {
+        device.publish(&Message::retained(topic, payload, 1)).unwrap();
+    }
+
+    let mut logger = Login::fresh(Version::V311, "logger").open(gateway.address()).unwrap();
+    logger.subscribe("#", 1).unwrap();
+    assert_eq!(logger.messages_until("end").unwrap(), []);
+    for filter in ["hall\r/a", "hall\r/+"] {
+        let mut decoder = Login::fresh(Version::V311, "decoder").open(gateway.address()).unwrap();
+        decoder.subscribe(filter, 1).unwrap();
+        assert_eq!(decoder.message().unwrap().text(), "stray");
+    }
+
+    device.publish(&Message::new("hall\r/a", "live", 1)).unwrap();
+    assert_eq!(logger.message().unwrap().text(), "live");
+}
+
+#[test]
 fn a_retained_value_from_before_control_characters_were_rejected_is_withheld_and_can_be_deleted() {
     let mut gateway = GatewayOptions::new().config("[mqtt]\n").start();
     let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();

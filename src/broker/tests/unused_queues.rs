@@ -54,6 +54,26 @@ fn the_queue_that_has_been_unused_for_longest_goes_first() {
 }
 
 #[test]
+fn the_empty_queues_that_were_used_last_stay_up_to_a_tenth_of_all() {
+    let mut rig = rig_for(20);
+    for page in 0..18 {
+        assert!(rig.accepts_job_for(&format!("page-{page}")));
+    }
+    rig.visit("jobs");
+    rig.visit("reports");
+    assert!(!rig.accepts_job_for("late"));
+
+    // A third empty queue makes the oldest one dispensable.
+    rig.visit("page-0");
+    rig.visit("jobs");
+    assert!(rig.accepts_job_for("late"));
+    let names = rig.named_queues();
+    assert_eq!(["jobs", "page-0", "reports"].map(|name| names.contains(&name.into())), [true, true, false]);
+    assert!(!rig.accepts_job_for("later"));
+    assert!(rig.accepts_job_for("jobs"));
+}
+
+#[test]
 fn a_restored_queue_counts_as_unused_since_the_start() {
     let mut rig = rig_for(2);
     rig.visit("a");
@@ -154,6 +174,7 @@ fn the_queues_of_a_prepared_transaction_stay_across_a_restart() {
         assert_eq!(rig.transact(shop, commit), TransactOutcome::Done);
         assert_eq!(rig.broker.queues().map(|queue| queue.messages).sum::<u64>(), u64::from(queues));
         rig.visit("0");
+        rig.visit("1");
         assert!(rig.accepts_job_for("new"));
     }
 }
