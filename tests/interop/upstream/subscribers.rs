@@ -37,7 +37,7 @@ fn await_headline(gateway: &Gateway, headline: &str) -> Value {
 
 #[test]
 #[ignore = "slow"]
-fn a_bridge_in_both_directions_waits_for_the_consumer_through_a_restart_and_then_subscribes() {
+fn a_bridge_in_both_directions_gets_commands_while_it_waits_for_the_consumer_through_a_restart() {
     let Some(tools) = Tools::find() else { return };
     let mut central = Upstream::start(&tools);
     let mut first = consumer(&central);
@@ -59,9 +59,14 @@ fn a_bridge_in_both_directions_waits_for_the_consumer_through_a_restart_and_then
     gateway.stop();
     gateway.restart();
     assert_eq!(await_headline(&gateway, "Waiting for a subscriber at dc")["waiting"], READINGS);
-    assert!(gateway.get("/api/v1/overview").1.contains("the bridge delays subscribing"));
     let mut valve = Login::fresh(Version::V5, "valve").open(gateway.address()).unwrap();
     valve.subscribe("plant/valve", 1).unwrap();
+    let mut app = Login::fresh(Version::V5, "app").open(central.address()).unwrap();
+    // The backlog has one topic, so its next try is five seconds behind the one that the headline has shown.
+    app.publish(&Message::new("plant/valve", "close", 1)).unwrap();
+    assert_eq!(valve.message().unwrap().text(), "close");
+    assert_eq!(await_headline(&gateway, "Waiting for a subscriber at dc")["waiting"], READINGS);
+
     let mut second = consumer(&central);
     let earlier = second.messages_until(&(READINGS - 1).to_string()).unwrap();
     assert_eq!(earlier.len() as u64, READINGS - 1);

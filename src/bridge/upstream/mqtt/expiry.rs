@@ -12,6 +12,9 @@ use crate::requests::SessionTerms;
 /// The longest Session Expiry Interval at an independent standby broker or at another shard, in seconds. A
 /// standby that may be in the primary's cluster gets the configured interval.
 const STANDBY_EXPIRY_SECS_MAX: u32 = 600;
+/// From this `session_expiry` on, 68 years, the bridge asks for a session without an end. A central broker with a
+/// 32-bit clock would take such an end for the past.
+pub(super) const ENDLESS_EXPIRY_SECS_MIN: u32 = 1 << 31;
 /// Packet identifier of the last UNSUBSCRIBE of a session.
 const LAST_UNSUBSCRIBE_ID: u16 = 65_503;
 /// DISCONNECT of MQTT 5.0 with a Session Expiry Interval of 0.

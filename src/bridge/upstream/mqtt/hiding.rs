@@ -1,0 +1,56 @@
+//! Publishes a message while the bridge does not subscribe to it, so that its PUBACK tells whether anybody else
+//! does. The link decides when: see `link/subscribers/hiding.rs`.
+//!
+//! Nothing waits for the answers to the requests around such a message. A connection that ends between them
+//! leaves the session without those filters, until the next login subscribes to all filters again.
+
+use bytes::BytesMut;
+use tidegate_model::Mono;
+use tidegate_model::api::RetainHandling;
+
+use super::Session;
+use super::packets::FAILURE;
+use crate::requests::OutMessage;
+use crate::upstream::EncodeError;
+
+/// The requests around a message use the packet identifiers from here on, in turn.
+pub(super) const HIDING_ID_MIN: u16 = 65_504;
+
+impl Session {
+    /// Appends an UNSUBSCRIBE for each of the bridge's filters that match `message`, then the message, and then a
+    /// SUBSCRIBE for each of those filters. After an error, `out` may have a part of that.
+    pub(super) fn publish_in_gap(
+        &mut self,
+        message: &OutMessage,
+        out: &mut BytesMut,
+    ) -> Result<(), EncodeError> {
+        let hidden = self.filters.matching(&message.topic);
+        for (name, _) in &hidden {
+            let id = self.next_hiding_id();
+            self.codec.unsubscribe(id, std::slice::from_ref(name), out)?;
+        }
+
+        self.publish(message, out)?;
+
+        for (name, qos) in hidden {
+            let id = self.next_hiding_id();
+            let subscription_id = self.repeats.id_of(&name);
+            self.codec.subscribe(id, &[(name, qos, RetainHandling::Skip)], subscription_id, out)?;
+        }
+        Ok(())
+    }
+
+    /// Handles the SUBACK that ends a gap. After a rejection all filters are subscribed in the usual way, which
+    /// reports a rejected one and retries it.
+    pub(super) fn on_gap_suback(&mut self, codes: &[u8], now: Mono) {
+        if codes.iter().any(|code| *code >= FAILURE) {
+            self.filters.renew(|_| true);
+            self.update_filters(now);
+        }
+    }
+
+    fn next_hiding_id(&mut self) -> u16 {
+        self.hiding_id = self.hiding_id.wrapping_add(1).max(HIDING_ID_MIN);
+        self.hiding_id
+    }
+}
