@@ -21,7 +21,7 @@ const HOURLY_REPLAY: Excuse = "asks for retained messages at most once an hour";
 const NOT_SENT_BACK: Excuse = "never sends back an inbound retained message";
 const PAUSED_RESEND: Excuse = "pauses between two resends";
 const DISCONNECT_AT_TAKEOVER: Excuse = "gets DISCONNECT 0x8E";
-pub const LATE_SUBSCRIPTION: Excuse = "subscribes to its `both` topics up to 60 seconds late";
+const COMMAND_IN_GAP: Excuse = "ends its subscription to a `both` topic for a moment";
 pub const SECOND_LOGIN: Excuse = "tries the configured login once more";
 
 const WHAT_DIFFERS: &[Excuse] = &[
@@ -34,7 +34,7 @@ const WHAT_DIFFERS: &[Excuse] = &[
     HOURLY_REPLAY,
     NOT_SENT_BACK,
     PAUSED_RESEND,
-    LATE_SUBSCRIPTION,
+    COMMAND_IN_GAP,
     DISCONNECT_AT_TAKEOVER,
 ];
 
@@ -71,6 +71,13 @@ pub fn find(site: &Site, difference: Difference, record: &Record) -> Option<Excu
         }
         _ => None,
     }
+}
+
+/// For a message that was published just when tidegate's bridge sent an UNSUBSCRIBE.
+pub fn for_gap(site: &Site, difference: Difference, record: &Record) -> Option<Excuse> {
+    let is_inbound = record.sent[difference.number].from == Side::Central && difference.side == Side::Local;
+    let is_missed = matches!(difference.kind, Kind::Missing | Kind::NotRetained);
+    (is_inbound && is_missed && site.bridge.has_both() && record.central_losses > 0).then_some(COMMAND_IN_GAP)
 }
 
 /// For a packet of a kind that only tidegate has sent.

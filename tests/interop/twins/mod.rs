@@ -280,7 +280,7 @@ impl Play<'_> {
             twin.play(step);
             let mut unexcused = Vec::new();
             for difference in self.catch_up(&mut twin, &baseline) {
-                match self.excuse(difference, mosquitto) {
+                match self.excuse(difference, mosquitto, &twin) {
                     Some(excuse) => verdict.excused.extend([(difference, excuse)]),
                     None => unexcused.push(difference),
                 }
@@ -307,18 +307,20 @@ impl Play<'_> {
     fn catch_up(&self, twin: &mut Twin<'_>, baseline: &Baseline) -> Vec<Difference> {
         let site = &self.site;
         let mosquitto = &baseline.record;
-        let is_excused = |difference: &Difference| self.excuse(*difference, mosquitto).is_some();
+        let are_excused = |differences: &[Difference], twin: &Twin<'_>| {
+            differences.iter().all(|difference| self.excuse(*difference, mosquitto, twin).is_some())
+        };
         let mut pause = Duration::ZERO;
         loop {
             let left = self.delay_max().saturating_sub(baseline.delay_of(twin));
             twin.observe_arrivals();
             let mut differences = Comparison { site, mosquitto, tidegate: &twin.record }.of_arrivals();
             // Not sooner, or the test's own subscription would end the wait that it measures.
-            if differences.iter().all(is_excused) {
+            if are_excused(&differences, twin) {
                 twin.observe_retained();
                 differences.extend(Comparison { site, mosquitto, tidegate: &twin.record }.of_retained());
             }
-            if differences.iter().all(is_excused) || left.is_zero() {
+            if are_excused(&differences, twin) || left.is_zero() {
                 return differences;
             }
             pause += POLL_STEP;
@@ -334,7 +336,9 @@ impl Play<'_> {
         }
     }
 
-    fn excuse(&self, difference: Difference, record: &Record) -> Option<Excuse> {
+    fn excuse(&self, difference: Difference, record: &Record, twin: &Twin<'_>) -> Option<Excuse> {
+        let for_gap = || excuses::for_gap(&self.site, difference, record);
         excuses::find(&self.site, difference, record)
+            .or_else(|| twin.has_met_gap(difference.number).then(for_gap)?)
     }
 }

@@ -1,6 +1,7 @@
 //! What the clients of a twin have sent and seen. Each payload is a number, the same in both twins.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use super::site::Side;
 use crate::harness::Message;
@@ -31,6 +32,7 @@ pub struct Record {
 
 #[derive(Clone, Debug)]
 pub struct Sent {
+    pub at: Instant,
     pub from: Side,
     pub topic: String,
     pub qos: u8,

@@ -12,7 +12,7 @@ use super::record::{self, Ending, Record, Sent};
 use super::site::{IdHabit, Setup, Side, Site, Sleep, WillKind};
 use super::steps::Step;
 use super::uplink::Uplink;
-use crate::harness::{Board, Client, Filter, Login, Message, PATIENCE, Version, Will};
+use crate::harness::{Board, Client, Filter, Login, Message, Version, Will};
 use crate::interop::tools::Tools;
 use crate::interop::upstream::Upstream;
 
@@ -51,8 +51,6 @@ pub struct Twin<'a> {
     uplink: Uplink,
     is_cut: bool,
     central: Upstream,
-    /// The central broker has lost its sessions in this outage.
-    central_forgot: bool,
     unpacker: Option<(Process, Uplink)>,
     /// They publish commands and setpoints, and read retained values.
     operators: BTreeMap<Side, Client>,
@@ -106,7 +104,6 @@ impl<'a> Twin<'a> {
             uplink,
             is_cut: true,
             central,
-            central_forgot: false,
             unpacker,
             operators: BTreeMap::new(),
             devices: BTreeMap::new(),
@@ -238,6 +235,11 @@ impl<'a> Twin<'a> {
         }
     }
 
+    /// Whether the message with this number was published while the bridge tested for a subscriber.
+    pub fn has_met_gap(&self, number: usize) -> bool {
+        self.uplink.has_gap_near(self.record.sent[number].at)
+    }
+
     pub fn log(&self) -> String {
         let of_unpacker = self.unpacker.as_ref().map(|(unpacker, _)| unpacker.log());
         format!("{}\n{}", self.gateway.log(), of_unpacker.unwrap_or_default())
@@ -311,6 +313,7 @@ impl<'a> Twin<'a> {
     fn message(&mut self, from: Side, topic: &str, qos: u8) -> Message {
         let payload = record::payload(self.record.sent.len());
         self.record.sent.push(Sent {
+            at: Instant::now(),
             from,
             topic: topic.to_owned(),
             qos,
@@ -403,7 +406,6 @@ impl<'a> Twin<'a> {
         let bridge = &self.site.bridge;
         let filters = bridge.filters_from(Side::Central).map(|filter| self.site.topic(Side::Central, filter));
         let filters: Vec<String> = filters.collect();
-        let may_hold_back = self.central_forgot && !bridge.clean_session && bridge.has_both();
         let connections = self.gateway.mentions(CONNECTED);
         self.uplink.mend();
         match self.uplink.await_use() {
@@ -412,17 +414,13 @@ impl<'a> Twin<'a> {
             unused => panic!("the bridge leaves {unused} logins unused"),
         }
         self.began_at = Instant::now();
-        if !self.uplink.subscribes(&filters, SUBSCRIBE_GRACE) && may_hold_back {
-            assert!(self.uplink.subscribes(&filters, PATIENCE), "the bridge never subscribes");
-            self.excused.push(excuses::LATE_SUBSCRIPTION);
-        }
+        self.uplink.subscribes(&filters, SUBSCRIBE_GRACE);
         // It drops QoS 0 until it has read the answers to its login, which the wire does not show.
         if self.program != Program::Mosquitto {
             self.gateway.await_mention(CONNECTED, connections);
         }
         self.record.note_login(bridge.clean_session);
         self.is_cut = false;
-        self.central_forgot = false;
     }
 
     fn restart_gateway(&mut self, end: impl FnOnce(&mut Process)) {
@@ -443,7 +441,6 @@ impl<'a> Twin<'a> {
         self.central.stop();
         self.central.restart();
         if !self.site.central_recipe {
-            self.central_forgot = true;
             self.record.note_central_loss();
         }
         self.connect_central_clients();

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::harness::{PATIENCE, Proxy, Witness};
 
@@ -11,6 +11,9 @@ const CONNACK: u8 = 0x20;
 const PUBACK: u8 = 0x40;
 const SUBSCRIBE: u8 = 0x82;
 const SUBACK: u8 = 0x90;
+const UNSUBSCRIBE: u8 = 0xa2;
+/// A command and an UNSUBSCRIBE that the test sees so far apart may still meet at a busy central broker.
+const GAP_MARGIN: Duration = Duration::from_millis(250);
 /// A bridge that has sent nothing for so long holds its messages back. It is longer than a pack waits.
 const SEND_GRACE: Duration = Duration::from_secs(2);
 
@@ -23,6 +26,8 @@ pub struct Uplink {
 struct Shared {
     progress: Mutex<Progress>,
     changed: Condvar,
+    /// When each UNSUBSCRIBE has passed, on any connection.
+    unsubscribed_at: Mutex<Vec<Instant>>,
 }
 
 /// How far the newest connection has come.
@@ -91,6 +96,12 @@ impl Uplink {
         })
     }
 
+    /// Whether the bridge has ended a subscription at about this time.
+    pub fn has_gap_near(&self, time: Instant) -> bool {
+        let is_near = |at: &Instant| time.max(*at) - time.min(*at) <= GAP_MARGIN;
+        self.shared.unsubscribed_at.lock().unwrap().iter().any(is_near)
+    }
+
     fn reaches(&self, wait: Duration, goal: impl Fn(&Progress) -> bool) -> bool {
         let progress = self.shared.progress.lock().unwrap();
         let (progress, _) = self.shared.changed.wait_timeout_while(progress, wait, |now| !goal(now)).unwrap();
@@ -112,6 +123,7 @@ fn witness(shared: Arc<Shared>) -> Witness {
                 PUBACK => progress.has_puback = true,
                 SUBSCRIBE => progress.subscribes.push(String::from_utf8_lossy(&body).into_owned()),
                 SUBACK => progress.subacks += 1,
+                UNSUBSCRIBE => shared.unsubscribed_at.lock().unwrap().push(Instant::now()),
                 _ => {}
             }
         }
