@@ -33,7 +33,8 @@ pub fn paste_during_an_outage(recipe: &Recipe, uplink: Uplink) {
 
     site.follow(recipe);
     send_readings(&site, "after");
-    let out_rules = rules(recipe, "out");
+    let mut out_rules = rules(recipe, "out");
+    out_rules.extend(inheriting_rule(recipe));
     for rule in &out_rules {
         queue_for_rule(&site, rule);
     }
@@ -163,6 +164,21 @@ fn rules(recipe: &Recipe, direction: &str) -> Vec<Table> {
     let bridge = document.get("bridge").map(|bridges| bridges.get(0).unwrap_or(bridges));
     let Some(rules) = bridge.and_then(|bridge| bridge.get(direction)) else { return Vec::new() };
     rules.clone().into_array_of_tables().unwrap().into_iter().collect()
+}
+
+/// If the recipe gives the bridge a time or an ID: the rule of `init` with those keys, narrowed to some topics.
+fn inheriting_rule(recipe: &Recipe) -> Option<Table> {
+    let document: DocumentMut = recipe.block.parse().unwrap();
+    let bridge = document.get("bridge")?.get(0)?;
+    let mut rule = Table::new();
+    for key in ["time_property", "id_property", "time_field"] {
+        rule.extend(bridge.get(key).map(|name| (key, name.clone())));
+    }
+    if rule.is_empty() {
+        return None;
+    }
+    rule.insert("filter", toml_edit::value("sensors/#"));
+    Some(rule)
 }
 
 fn text<'a>(rule: &'a Table, key: &str) -> Option<&'a str> {

@@ -48,8 +48,9 @@ pub enum Apply {
 }
 
 impl Recipe {
+    /// Whether the recipe has rules, or keys that the rules inherit.
     pub fn has_rules(&self) -> bool {
-        self.block.contains("[[bridge.out]]") || self.block.contains("[[bridge.in]]")
+        ["[[bridge.out]]", "[[bridge.in]]", "time_property"].iter().any(|part| self.block.contains(part))
     }
 
     fn new(page: &str, block: &str, place: Place, apply: Apply) -> Self {
