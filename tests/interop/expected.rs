@@ -9,7 +9,7 @@ use std::time::Duration;
 use tidegate_mqtt::Version;
 
 use crate::harness::{
-    Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Will, eventually, run_program,
+    Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Proxy, Will, eventually, run_program,
 };
 use crate::interop::tools::Tools;
 use crate::interop::upstream::Upstream;
@@ -181,6 +181,80 @@ fn each_screen_names_an_overdue_device_while_the_probes_pass() {
     assert_eq!(gateway.status()["health"]["state"], "degraded");
     assert!(gateway.get("/metrics").1.contains("\ntidegate_devices_overdue 1\n"));
     assert_eq!(["/health/live", "/health/ready"].map(|path| gateway.get(path).0), [200, 200]);
+}
+
+#[test]
+fn each_screen_names_the_dead_sensor_of_a_hub_through_a_kill() {
+    let rule = |tank: &str, within: &str| {
+        format!("[[expect]]\nclient = 'hub'\nwithin = '{within}'\nfilter = 'modbus/{tank}'\n")
+    };
+    let mut gateway = GatewayOptions::new().config(&(rule("fuel", "1h") + &rule("bilge", "100ms"))).start();
+    await_overdue(&gateway, &["hub"]);
+    gateway.await_line(&["The device hub (modbus/bilge) is overdue"]);
+    gateway.kill();
+    gateway.restart();
+    await_overdue(&gateway, &["hub"]);
+
+    for (command, said) in [
+        ("status", "The device hub (modbus/bilge) is overdue."),
+        ("status --alert overdue=1", "1 device is overdue: hub (modbus/bilge)"),
+        ("why", "1 device is overdue: hub (modbus/bilge)."),
+        ("why hub", "hub (modbus/bilge) has been overdue for"),
+        ("clients", "0.1 s modbus/bilge"),
+    ] {
+        let output = gateway.run(&command.split(' ').collect::<Vec<_>>()).output;
+        assert!(unwrapped(&output).contains(said) && !output.contains("fuel"), "{command}: {output}");
+    }
+}
+
+#[test]
+fn why_names_ten_sensors_of_a_dead_hub_and_counts_the_others() {
+    let rule = |tank| format!("[[expect]]\nclient = 'hub'\nwithin = '100ms'\nfilter = 'tank/{tank}'\n");
+    let gateway = GatewayOptions::new().config(&(0..12).map(rule).collect::<String>()).start();
+    gateway.await_status("all", |status| (status["overdue"]["count"] == 12).then_some(()));
+
+    let output = unwrapped(&gateway.run(&["why", "hub"]).output);
+    assert_eq!(output.matches("has been overdue").count(), 10, "{output}");
+    assert!(output.contains("2 more overdue devices are not listed"), "{output}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_central_broker_gets_a_state_once_that_a_full_queue_has_missed_before_a_kill() {
+    let Some(tools) = Tools::find() else { return };
+    for retain in [false, true] {
+        let central = Upstream::start(&tools);
+        let mut office = Login::fresh(Version::V5, "office").keep_alive(0).open(central.address()).unwrap();
+        office.subscribe("#", 1).unwrap();
+        let uplink = Proxy::to(central.address()).unwrap();
+        uplink.cut();
+        let bridge = format!(
+            "[[bridge_queue]]\nmessages_max = 10\n\
+             [[bridge]]\nname = 'central'\nurl = 'mqtt://{}'\nclient_id = 'shop'\nbackoff_max = '1s'\n\
+             time_property = 'time'\nid_property = 'id'\nout = [{{ filter = '#', retain = {retain} }}]\n\
+             [clock]\ntrusted = true",
+            uplink.address()
+        );
+        let mut gateway = shop(&["freezer-1", "till"], "3s", &bridge);
+        let mut till = login("till").open(gateway.address()).unwrap();
+        for _ in 0..10 {
+            till.publish(&Message::new("sale", "1", 1)).unwrap();
+        }
+        till.subscribe("alive/#", 1).unwrap();
+        assert_eq!(till.message().unwrap().text(), "0");
+        assert_eq!(gateway.status()["bridges"][0]["ledger"]["dropped"]["queue_full"], 1);
+        // This acknowledgement follows the commit of the state.
+        till.publish(&Message::new("$queue/sync", "1", 1)).unwrap();
+
+        gateway.kill();
+        gateway.restart();
+        uplink.mend();
+        let arrived: Vec<Message> = (0..11).map(|_| office.message().unwrap()).collect();
+        let state = &arrived[10];
+        assert_eq!((state.topic.as_str(), state.text().as_str()), ("alive/freezer-1", "0"));
+        assert_eq!(Vec::from_iter(state.user.iter().map(|(name, _)| name.as_str()).take(2)), ["time", "id"]);
+        assert_eq!(office.message_within(Duration::from_secs(6)).unwrap().map(|again| again.topic), None);
+    }
 }
 
 #[test]

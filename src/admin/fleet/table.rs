@@ -189,8 +189,12 @@ fn read(payload: &[u8]) -> Option<Report> {
     report.problems.shrink_to_fit();
     let shown = |name: &str| plain(name, PROBLEM_BYTES_MAX).into_string();
     report.denied_and_queued = report.denied_and_queued.as_deref().map(shown);
-    report.overdue_names =
-        report.overdue_names.iter().take(OVERDUE_NAMED_MAX).map(|name| shown(name)).collect();
+    report.overdue_names = report
+        .overdue_names
+        .iter()
+        .take(OVERDUE_NAMED_MAX)
+        .map(|name| plain(name, NAME_BYTES_MAX).into_string())
+        .collect();
     let ledgers = report.bridges.iter().take(LEDGERS_MAX + 1).map(|(bridge, terms)| {
         (shown(bridge), terms.iter().take(TERMS_MAX).map(|(term, count)| (shown(term), *count)).collect())
     });

@@ -75,6 +75,11 @@ impl Retained {
         !self.sync.is_unused()
     }
 
+    /// Whether the topic has a retained message that is resent to the bridge of `session` if that has missed it.
+    pub(crate) fn resends(&self, session: &Session, topic: &str) -> bool {
+        self.get(topic).is_some() && self.sync.forwards(session, topic)
+    }
+
     /// See [`RetainedSync::configure`].
     pub(crate) fn configure(&mut self, bridges: Vec<RetainedBridge>, cx: &mut Context<'_>) {
         self.with_sync(cx, |sync, cx| sync.configure(bridges, cx));

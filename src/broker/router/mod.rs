@@ -12,6 +12,7 @@
 //! [`Router::memory`]); [`ROUTE_CACHE_TOPICS_MAX`] and [`ROUTE_CACHE_BYTES_MAX`] bound the cache.
 
 mod cache;
+mod filter_set;
 mod node;
 mod nodes;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use tidegate_model::memory::{Charge, Pool, heap_bytes};
 use tidegate_model::{GroupKey, Qos, SessionKey, SubscribeOptions, topic};
 
 use cache::Cache;
+pub(crate) use filter_set::FilterSet;
 use trie::{Inserted, Trie};
 
 /// The most topics whose routes are cached.

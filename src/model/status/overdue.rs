@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::expected::NameKind;
+use crate::expected::{NameKind, device_label};
 use crate::text::{duration, topic};
 
 /// The most overdue devices that a status names.
@@ -21,6 +21,11 @@ pub struct Overdue {
 }
 
 impl Overdue {
+    /// The [labels](OverdueDevice::label) of the listed devices.
+    pub fn labels(&self) -> Vec<String> {
+        self.devices.iter().map(OverdueDevice::label).collect()
+    }
+
     /// The number of devices that are not listed.
     pub fn unlisted(&self) -> u64 {
         self.count.saturating_sub(self.devices.len() as u64)
@@ -41,9 +46,16 @@ pub struct OverdueDevice {
     pub within_ms: u64,
     /// The topics that count; `None`: all.
     pub filter: Option<String>,
+    /// Whether other devices have the same name, as the sensors behind a hub do. `filter` tells them apart.
+    pub shares_name: bool,
 }
 
 impl OverdueDevice {
+    /// The device's name for a screen. That of a sensor behind a hub has its filter: `hub (modbus/bilge)`.
+    pub fn label(&self) -> String {
+        device_label(&self.name, self.filter.as_deref().filter(|_| self.shares_name))
+    }
+
     /// The device's rule as a sentence: `It must publish on pump-3/level at least every 15 min.`
     pub fn expectation(&self) -> String {
         let on = self.filter.as_ref().map(|filter| format!(" on {}", topic(filter))).unwrap_or_default();

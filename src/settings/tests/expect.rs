@@ -20,10 +20,11 @@ fn roster(rules: &str, users: &[&str]) -> (Vec<ExpectedDevice>, Vec<String>) {
 }
 
 #[test]
-fn the_first_rule_with_a_name_counts() {
-    let rules = "expect = [{ user = 'freezer-2', within = '1h' },
+fn each_rule_counts_unless_an_earlier_one_has_the_same_name_and_filter() {
+    let rules = "expect = [{ user = 'freezer-2', within = '1h', filter = 'freezer-2/temp' },
         { user = 'freezer-*', within = '15m', filter = '%u/temp', state_topic = 'alive/%u' },
-        { client = ['pump', 'freezer-1'], within = '1s', state_topic = 'alive/%c' }]";
+        { client = ['pump', 'freezer-1'], within = '1s', state_topic = 'seen/%c' },
+        { client = 'pump', within = '2s' }]";
     let (devices, warnings) = roster(rules, &["freezer-1", "freezer-2", "till"]);
     let device =
         |name: &str, kind, seconds, filter: Option<&str>, state_topic: Option<&str>| ExpectedDevice {
@@ -34,15 +35,13 @@ fn the_first_rule_with_a_name_counts() {
             state_topic: state_topic.map(Box::from),
         };
     let expected = [
-        device("freezer-2", NameKind::User, 3600, None, None),
+        device("freezer-2", NameKind::User, 3600, Some("freezer-2/temp"), None),
         device("freezer-1", NameKind::User, 900, Some("freezer-1/temp"), Some("alive/freezer-1")),
-        device("pump", NameKind::Client, 1, None, Some("alive/pump")),
+        device("pump", NameKind::Client, 1, None, Some("seen/pump")),
+        device("freezer-1", NameKind::Client, 1, None, Some("seen/freezer-1")),
     ];
     assert_eq!(devices, expected);
-    assert!(
-        matches!(&warnings[..], [one] if one.contains("\"freezer-1\" matches nobody that")),
-        "{warnings:?}"
-    );
+    assert!(matches!(&warnings[..], [one] if one.contains("\"pump\" has no effect")), "{warnings:?}");
 
     let loaded = Case::new(rules).load().unwrap();
     assert_eq!(Case::new(&effective_toml(&loaded).unwrap()).settings().expect, loaded.settings.expect);
@@ -88,6 +87,19 @@ fn users_beyond_the_bound_cause_a_warning_and_stop_no_start() {
     let (devices, warnings) = roster("[[expect]]\nuser = '*'\nwithin = '1m'", &users);
     assert_eq!(devices.len(), DEVICES_MAX);
     assert!(warnings[0].contains("only the first 10000 are expected"), "{warnings:?}");
+}
+
+#[test]
+fn the_bound_counts_pairs_of_name_and_filter() {
+    let rule = |filter: &str| {
+        let names: Vec<String> = (0..DEVICES_MAX / 2).map(|number| format!("c{number}")).collect();
+        format!("[[expect]]\nclient = {names:?}\nwithin = '1m'\nfilter = '{filter}'\n")
+    };
+    let full = ["a", "b", "a"].map(rule).concat();
+    assert_eq!(roster(&full, &["ann"]).0.len(), DEVICES_MAX);
+
+    let error = Case::new(&format!("{full}[[expect]]\nclient = 'c0'\nwithin = '1m'")).complaint();
+    assert!(error.contains("at most 10000 devices") && error.contains("found 10001"), "{error}");
 }
 
 #[test]

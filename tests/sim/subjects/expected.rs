@@ -1,7 +1,8 @@
 //! Expected devices through reloads, kills and power cuts. A model that knows only the messages and the time says
-//! which devices are overdue, and which states a persistent subscriber gets.
+//! which devices are overdue, and which states a persistent subscriber gets. Half of the devices are behind one hub.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tidegate_model::expected::{ExpectedDevice, NameKind};
@@ -24,7 +25,35 @@ const WATCHER: ConnId = ConnId(1);
 /// What the model knows of an expected device.
 struct Known {
     silent_since: Mono,
+    /// The least and the most silence that earlier runs have left, in milliseconds.
+    used_millis: RangeInclusive<u64>,
+    is_heard: bool,
     is_overdue: bool,
+}
+
+impl Known {
+    fn new(now: Mono, is_heard: bool) -> Self {
+        Self { silent_since: now, used_millis: 0..=0, is_heard, is_overdue: false }
+    }
+
+    fn silence_millis(&self, now: Mono) -> RangeInclusive<u64> {
+        let of_this_run = now.millis_since(self.silent_since);
+        self.used_millis.start() + of_this_run..=self.used_millis.end() + of_this_run
+    }
+
+    /// A crash at `now` loses at most an eighth of the time, and nothing of that of earlier runs.
+    fn restart(&mut self, now: Mono) {
+        let (least, most) = self.silence_millis(now).into_inner();
+        let least = least.saturating_sub(WITHIN_MILLIS / 8).max(*self.used_millis.start());
+        self.used_millis = if self.is_heard { 0..=0 } else { least..=most };
+        self.silent_since = Mono(0);
+        self.is_heard = false;
+    }
+}
+
+/// The client that publishes for a device.
+fn client_of(name: &str) -> &str {
+    if name < "d3" { name } else { "hub" }
 }
 
 struct Site {
@@ -78,13 +107,13 @@ impl Site {
         let is_reading = !self.random.one_in(3);
         let conn = ConnId(self.next_conn);
         self.next_conn += 1;
-        self.core.connect(conn, &name, SessionExpiry::WithConnection, 1);
-        self.core.publish(conn, if is_reading { "reading" } else { "online" }, b"x", None);
+        self.core.connect(conn, client_of(&name), SessionExpiry::WithConnection, 1);
+        self.core.publish(conn, if is_reading { &name } else { "online" }, b"x", None);
         self.core.send(conn, ClientCommand::Lost);
 
         if is_reading && let Some(known) = self.devices.get_mut(&name) {
             self.tally.count("returns", known.is_overdue.into());
-            *known = Known { silent_since: self.core.now.mono, is_overdue: false };
+            *known = Known::new(self.core.now.mono, true);
             self.set_state(&name, "1");
         }
     }
@@ -96,16 +125,16 @@ impl Site {
             self.tally.count("removals", 1);
             self.set_state(&name, "");
         } else {
-            self.devices.insert(name, Known { silent_since: self.core.now.mono, is_overdue: false });
+            self.devices.insert(name, Known::new(self.core.now.mono, false));
         }
     }
 
     fn apply_rules(&mut self) {
         let device = |name: &String| ExpectedDevice {
-            name: name.as_str().into(),
+            name: client_of(name).into(),
             kind: NameKind::Client,
             within: Duration::from_millis(WITHIN_MILLIS),
-            filter: Some("reading".into()),
+            filter: Some(name.as_str().into()),
             state_topic: Some(format!("alive/{name}").into()),
         };
         self.core.broker.set_expected(self.devices.keys().map(device).collect(), self.core.now);
@@ -125,13 +154,13 @@ impl Site {
             self.disks.kill();
         }
 
+        for known in self.devices.values_mut() {
+            known.restart(self.core.now.mono);
+        }
         let now = Now { mono: Mono(0), wall: Wall(self.core.now.wall.0 + self.random.below(86_400_000)) };
         self.core = Core::start(&self.disks, &self.limits, self.random.number(), now);
         self.core.connect(WATCHER, "watcher", SessionExpiry::Never, 100);
         self.tally.count("overdue at a restart", self.overdue().len() as u64);
-        for known in self.devices.values_mut() {
-            known.silent_since = Mono(0);
-        }
 
         if is_sudden {
             self.apply_rules();
@@ -153,14 +182,23 @@ impl Site {
     /// Lets the gateway come to rest, and compares it with the model.
     fn compare(&mut self) {
         let now = self.core.now;
-        for known in self.devices.values_mut() {
-            known.is_overdue |= now.mono.millis_since(known.silent_since) >= WITHIN_MILLIS;
+        self.core.pass(0);
+        let overdue = self.core.broker.overdue(usize::MAX, now).devices.into_iter();
+        let mut overdue: Vec<String> = overdue.filter_map(|device| device.filter).collect();
+        overdue.sort();
+
+        for (name, known) in self.devices.iter_mut().filter(|(_, known)| !known.is_overdue) {
+            let (least, most) = known.silence_millis(now.mono).into_inner();
+            known.is_overdue = least >= WITHIN_MILLIS || (most >= WITHIN_MILLIS && overdue.contains(name));
+            let has_added_up =
+                least >= WITHIN_MILLIS && now.mono.millis_since(known.silent_since) < WITHIN_MILLIS;
+            self.tally.count("overdue by the silence of earlier runs", has_added_up.into());
         }
+        assert_eq!(overdue, self.overdue());
         for name in self.overdue() {
             self.set_state(&name, "0");
         }
 
-        self.core.pass(0);
         let mut got: BTreeMap<String, Vec<String>> = BTreeMap::new();
         while let Some(delivery) = self.core.next_delivery() {
             let name = delivery.message.topic().trim_start_matches("alive/").to_owned();
@@ -168,11 +206,6 @@ impl Site {
             self.core.send(WATCHER, commands::settle(delivery.id.unwrap()));
         }
         assert_eq!(got, std::mem::take(&mut self.owed));
-
-        let overdue = self.core.broker.overdue(usize::MAX, now).devices.into_iter();
-        let mut overdue: Vec<String> = overdue.map(|device| device.name).collect();
-        overdue.sort();
-        assert_eq!(overdue, self.overdue());
         self.core.broker.check();
     }
 }
@@ -197,7 +230,13 @@ fn devices_are_overdue_as_the_model_says_and_each_change_of_a_state_arrives_once
         }
         site.tally
     });
-    tally.require(&["returns", "removals", "overdue at a restart", "cuts in a change"]);
+    tally.require(&[
+        "returns",
+        "removals",
+        "overdue at a restart",
+        "cuts in a change",
+        "overdue by the silence of earlier runs",
+    ]);
 }
 
 #[test]

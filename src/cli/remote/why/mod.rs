@@ -88,15 +88,21 @@ fn all_overdue(overdue: &Overdue) -> String {
     if overdue.count == 0 {
         return String::new();
     }
-    let names: Vec<_> = overdue.devices.iter().map(|device| shown(&device.name)).collect();
     let subject = counted(overdue.count, "device is", "devices are");
-    wrapped(&format!("{subject} overdue: {}.", some_of(&names, overdue.count)), 0) + "\n"
+    wrapped(&format!("{subject} overdue: {}.", some_of(&overdue.labels(), overdue.count)), 0) + "\n"
 }
 
 /// The paragraph on one overdue device.
 fn overdue_device(device: &OverdueDevice) -> String {
     let time = duration(device.overdue_ms);
-    wrapped(&format!("{} has been overdue for {time}. {}", shown(&device.name), device.expectation()), 0)
+    wrapped(&format!("{} has been overdue for {time}. {}", device.label(), device.expectation()), 0)
+}
+
+/// The paragraph on the overdue sensors of a hub that have none of their own.
+fn unlisted_overdue(overdue: &Overdue) -> Option<String> {
+    let more = counted(overdue.unlisted(), "more overdue device is", "more overdue devices are");
+    (overdue.unlisted() > 0)
+        .then(|| wrapped(&format!("{more} not listed here, but in the list of clients."), 0))
 }
 
 /// The list of rejections, and its verdict.
@@ -131,7 +137,7 @@ fn explain(
     if paragraphs.is_empty() && overdue.count > 0 {
         paragraphs.push(wrapped("The gateway remembers no connection of it since its start.", 0));
     }
-    paragraphs.splice(..0, overdue.devices.iter().map(overdue_device));
+    paragraphs.splice(..0, overdue.devices.iter().map(overdue_device).chain(unlisted_overdue(overdue)));
     Ok(if paragraphs.is_empty() { unknown(name, &known) } else { paragraphs.join("\n") })
 }
 

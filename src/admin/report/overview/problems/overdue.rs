@@ -2,7 +2,7 @@
 
 use tidegate_model::status::Overdue;
 use tidegate_model::text::remedy::Remedy;
-use tidegate_model::text::{counted, name, some_of};
+use tidegate_model::text::{counted, some_of};
 
 use super::Rank::DevicesOverdue;
 use super::{Diagnosis, argument};
@@ -14,16 +14,15 @@ const CODE: &str = "devices_overdue";
 pub(super) fn describe(overdue: &Overdue, now: u64) -> Diagnosis {
     let diagnosis = if let [device] = &overdue.devices[..] {
         let why = format!("tidegate why {}", argument(&device.name, "NAME"));
-        Diagnosis::new(CODE, Warn, DevicesOverdue, format!("The device {} is overdue", name(&device.name)))
+        Diagnosis::new(CODE, Warn, DevicesOverdue, format!("The device {} is overdue", device.label()))
             .cause(device.expectation())
             .remedy(Remedy::from("Check its power, network and sensor.").run("For its last connections", why))
             .subject(&device.name)
             .button("Details", "device", &device.name)
     } else {
-        let names: Vec<_> = overdue.devices.iter().map(|device| name(&device.name)).collect();
         let headline = format!("{} overdue", counted(overdue.count, "device is", "devices are"));
         Diagnosis::new(CODE, Warn, DevicesOverdue, headline)
-            .cause(format!("No message has come in time from {}.", some_of(&names, overdue.count)))
+            .cause(format!("No message has come in time from {}.", some_of(&overdue.labels(), overdue.count)))
             .remedy(
                 Remedy::from("Check their power, network and sensors.")
                     .run("To list them", "tidegate clients"),

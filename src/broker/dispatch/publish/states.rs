@@ -1,0 +1,144 @@
+//! Publishing the state of an expected device.
+//!
+//! A state is retained at once, and delivered at once wherever there is room. Only a queue that had none gets the
+//! latest state later, once. It leaves the reserve of a full disk to alarms, unless it has high priority itself.
+//!
+//! A bridge that forwards the topic with RETAIN is left to the [retained sync](crate::retained), which resends the
+//! value anyway.
+//!
+//! Bound: [`MISSED_QUEUES_MAX`] for each device.
+
+use tidegate_model::expected::MISSED_QUEUES_MAX;
+use tidegate_model::{Message, Now, QueueId, QueueKey, SharedSort};
+
+use super::Planned;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::classes::Treatment;
+use crate::journal::AckPolicy;
+use crate::origin::MessageOrigin;
+use crate::queue::QueueRef;
+use crate::queue::overflow::OverflowOutcome;
+use crate::router::{Route, Sink};
+
+/// A queue that had no room for a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MissedQueue {
+    queue: QueueRef,
+    persistent_id: Option<QueueId>,
+}
+
+impl MissedQueue {
+    /// The queue's ID in the store, if it survives a restart.
+    pub(crate) fn persistent_id(&self) -> Option<QueueId> {
+        self.persistent_id
+    }
+}
+
+impl Dispatcher {
+    /// Retains and delivers a state. Returns the queues that had no room for it.
+    pub(crate) fn publish_state(&mut self, message: &Message, now: Now) -> Box<[MissedQueue]> {
+        let (routes, treatment) = self.route_state(message);
+        let plan = self.plan_state(message, &routes, treatment);
+        let before: Vec<_> = plan
+            .iter()
+            .map(|planned| (self.queues.reference(planned.queue), self.queues[planned.queue].tail()))
+            .collect();
+
+        let result = self.distribute(message, message.topic(), MessageOrigin::State, now);
+        debug_assert!(result.is_ok(), "a state is never rejected");
+
+        let mut missed = Vec::new();
+        for (planned, (queue, tail)) in plan.iter().zip(before) {
+            let has_missed = self.queues.current(queue).is_some_and(|queue| queue.tail() == tail);
+            if has_missed && !self.gets_resent_value(planned.sink, message) {
+                missed.push(queue.key);
+            }
+        }
+
+        // Put subscribers last, so that forgotten sessions cannot crowd out a bridge or a named queue.
+        missed.shared_sort_by_key(|key| self.owners().is_subscriber(&self.queues[*key]));
+        missed.into_iter().take(MISSED_QUEUES_MAX).map(|key| self.missed_queue(key)).collect()
+    }
+
+    /// Gives a state to those of the `missed` queues that have room now. Returns those that still want it.
+    pub(crate) fn retry_state(
+        &mut self,
+        message: &Message,
+        missed: &[MissedQueue],
+        now: Now,
+    ) -> Box<[MissedQueue]> {
+        let (mut routes, treatment) = self.route_state(message);
+        routes.retain(|route| {
+            let (_, key) = self.owners().queue_of(route.sink, treatment);
+            let queue = self.queues.reference(key);
+            missed.iter().any(|missed| missed.queue == queue) && !self.gets_resent_value(route.sink, message)
+        });
+
+        let plan = self.plan_state(message, &routes, treatment);
+        let (full, mut with_room): (Vec<_>, Vec<_>) =
+            plan.into_iter().partition(|planned| planned.verdict == OverflowOutcome::DropNew);
+        if !with_room.is_empty() {
+            self.enqueue_late_state(message, &routes, &mut with_room, now);
+        }
+
+        let still_wants = |key: QueueKey| {
+            full.iter().chain(&with_room).any(|planned| planned.queue == key && !planned.joined())
+        };
+        let is_current = |queue: QueueRef| self.queues.current(queue).is_some();
+        missed
+            .iter()
+            .filter(|missed| is_current(missed.queue) && still_wants(missed.queue.key))
+            .copied()
+            .collect()
+    }
+
+    /// The missed queue with this ID in the store, unless it is gone.
+    pub(crate) fn restore_missed_queue(&self, id: QueueId) -> Option<MissedQueue> {
+        self.queues.by_id().get(&id).map(|key| self.missed_queue(*key))
+    }
+
+    fn route_state(&mut self, message: &Message) -> (Vec<Route>, Treatment) {
+        let (routes, rule_index) = self.router.route_and_rule(message.topic());
+        let treatment = self.classes.treatment(rule_index);
+        if treatment.in_memory {
+            self.make_memory_queues(&routes);
+        }
+        (routes.to_vec(), treatment)
+    }
+
+    /// The copies of a state that are for queues, each with whether it finds room.
+    fn plan_state(&self, message: &Message, routes: &[Route], treatment: Treatment) -> Vec<Planned> {
+        let mut plan = Vec::new();
+        let result = self.plan_routes(routes, treatment, message, MessageOrigin::State, &mut plan);
+        debug_assert!(result.is_ok(), "a state is never rejected");
+        plan.retain(|planned| planned.queued);
+        plan
+    }
+
+    fn enqueue_late_state(&mut self, message: &Message, routes: &[Route], plan: &mut [Planned], now: Now) {
+        // Give the copy a new ID, since an unpacker takes an old one for a duplicate.
+        let with_id = self.ids.for_routes(message, routes, &self.sessions, &self.groups);
+        let message = with_id.as_ref().unwrap_or(message);
+        for planned in plan.iter_mut() {
+            if let Sink::Session(key) = planned.sink {
+                self.exempt_from_age_max(key, &mut planned.options);
+            }
+        }
+
+        self.enqueue_planned(message, MessageOrigin::State, plan, AckPolicy::Sync);
+        self.offer_planned(message, plan, now);
+        self.note_alarm(message, None, routes);
+    }
+
+    /// Whether `sink` is a bridge to which the retained sync resends the topic's value.
+    fn gets_resent_value(&self, sink: Sink, message: &Message) -> bool {
+        let Sink::Session(key) = sink else { return false };
+        self.sessions.get(key).is_some_and(|session| self.retained.resends(session, message.topic()))
+    }
+
+    fn missed_queue(&self, key: QueueKey) -> MissedQueue {
+        let queue = &self.queues[key];
+        let persistent_id = if queue.is_lasting() { queue.id() } else { None };
+        MissedQueue { queue: self.queues.reference(key), persistent_id }
+    }
+}
