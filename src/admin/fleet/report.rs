@@ -19,6 +19,8 @@ pub(crate) const PROBLEM_BYTES_MAX: usize = 64;
 pub(crate) const LEDGERS_MAX: usize = 4;
 /// The name for the sum of all bridges beyond [`LEDGERS_MAX`]. No real bridge has it.
 pub(crate) const OTHER_BRIDGES: &str = "*";
+/// The code of the problem that expected devices have not published in time.
+const DEVICES_OVERDUE: &str = "devices_overdue";
 /// The `state` of a gateway that needs attention.
 pub(crate) const DEGRADED: &str = "degraded";
 
@@ -124,6 +126,11 @@ impl Report {
     /// Whether the gateway has a problem with this code.
     pub(crate) fn has(&self, code: &str) -> bool {
         self.codes().any(|own| own == code)
+    }
+
+    /// The problems except that of overdue devices, whose subject changes with their number.
+    pub(crate) fn other_problems(&self) -> impl Iterator<Item = &String> {
+        self.problems.iter().filter(|problem| problem.split(':').next() != Some(DEVICES_OVERDUE))
     }
 
     /// The problems without their subjects.

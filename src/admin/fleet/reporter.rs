@@ -1,8 +1,10 @@
 //! Builds this gateway's reports from its overview, and decides when one is due.
 //!
-//! A report is due when the state, the problems or the overdue devices change, when the backlog doubles or halves, and after a
-//! fixed time. While the bridge is offline it is renewed at each sample, so the first one after an outage is
-//! fresh.
+//! A report is due at once when the state or the problems change, and otherwise after a fixed time. A backlog that
+//! doubles or halves causes at most one a minute, and so does a late or returning device while others are overdue
+//! anyway. The report of such a device also waits for a budget, as normal priority does.
+//!
+//! While the bridge is offline the report is renewed at each sample, so the first one after an outage is fresh.
 //!
 //! Bound: one number per hour for a day.
 
@@ -12,7 +14,6 @@ use std::time::Duration;
 use heapless::Deque;
 use tidegate_bridge::presence::REPORT_BYTES_MAX;
 use tidegate_model::refusals::text::plain;
-use tidegate_model::text::name;
 
 use super::report::{
     DEGRADED, DataKilobytes, LEDGERS_MAX, OTHER_BRIDGES, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report, VERSION,
@@ -67,7 +68,7 @@ impl Reporter {
         self.count_offline_time(is_up, overview.now);
         let report = self.report(overview);
         // During an outage every sample renews the report, so that the first one sent afterwards is fresh.
-        if is_up && !self.is_due(&report, overview.now) {
+        if is_up && !self.is_due(&report, overview) {
             return None;
         }
         self.last_sent = Some((report.clone(), overview.now));
@@ -86,20 +87,37 @@ impl Reporter {
         }
     }
 
-    fn is_due(&self, report: &Report, now: u64) -> bool {
+    fn is_due(&self, report: &Report, overview: &Overview) -> bool {
         let Some((last_sent, at)) = &self.last_sent else { return true };
-        let passed = now.saturating_sub(*at);
+        let passed = overview.now.saturating_sub(*at);
         let less = last_sent.waiting.min(report.waiting);
         let more = last_sent.waiting.max(report.waiting);
         let has_health_changed = last_sent.state != report.state
-            || last_sent.problems != report.problems
-            || last_sent.overdue != report.overdue
-            || last_sent.overdue_names != report.overdue_names
+            || !last_sent.other_problems().eq(report.other_problems())
+            || (last_sent.overdue == 0) != (report.overdue == 0)
             || last_sent.denied_and_queued.is_some() != report.denied_and_queued.is_some();
         let has_doubled_or_halved = more >= WAITING_MIN && more / 2 >= less;
+        let have_devices_changed =
+            last_sent.overdue != report.overdue || last_sent.overdue_names != report.overdue_names;
         has_health_changed
             || passed >= self.every_millis
             || (passed >= MINUTE_MILLIS && has_doubled_or_halved)
+            || (passed >= MINUTE_MILLIS
+                && have_devices_changed
+                && self.budget_allows(report, passed, overview))
+    }
+
+    /// Whether the bridge's budget would let a message of normal priority leave that has the size of `report`, and
+    /// has waited for `waited_millis`.
+    fn budget_allows(&self, report: &Report, waited_millis: u64, overview: &Overview) -> bool {
+        let bridge_name = self.link.split_once('/').map_or(&*self.link, |(bridge, _)| bridge);
+        let bridge = overview.bridges.iter().find(|bridge| bridge.name == bridge_name);
+        let Some(budget) = bridge.and_then(|bridge| bridge.usage?.budget) else { return true };
+
+        let is_normal_held = budget.held.is_some_and(|hold| !hold.only_low);
+        !is_normal_held
+            && budget.saved_bytes >= report.to_json().len() as u64
+            && waited_millis >= budget.pack_delay_ms
     }
 
     fn count_offline_time(&mut self, is_up: bool, now: u64) {
@@ -140,7 +158,7 @@ impl Reporter {
             problems: listed(problems),
             denied_and_queued,
             overdue: overview.overdue.count,
-            overdue_names: overview.overdue.devices.iter().map(|device| name(&device.name).into()).collect(),
+            overdue_names: overview.overdue.labels(),
             r#in: flow.in_per_s.map(|rate| (rate * 10.0).round() / 10.0),
             waiting: flow.waiting,
             oldest_s: flow.oldest_ms.map(|millis| millis / 1000),
@@ -201,7 +219,7 @@ fn data(overview: &Overview) -> BTreeMap<String, DataKilobytes> {
 
 #[cfg(test)]
 mod tests {
-    use tidegate_model::status::{BudgetStatus, DataUsage, OverdueDevice};
+    use tidegate_model::status::{BudgetHold, BudgetStatus, DataUsage, OverdueDevice};
 
     use super::*;
     use crate::report::overview::{BridgeView, LinkView};
@@ -261,6 +279,64 @@ mod tests {
             [sample(0, 100_000), sample(10, 40_000), sample(60, 40_000), sample(120, 39_000)],
             [true, false, true, false]
         );
+    }
+
+    /// A connected gateway at which these devices are overdue.
+    fn with_overdue(second: u64, names: &[&str]) -> Overview {
+        let mut overview =
+            overview(second, "connected", if names.is_empty() { &[] } else { &["devices_overdue"] });
+        if let [only] = names {
+            overview.health.problems[0].subject = (*only).to_owned();
+        }
+        overview.overdue.count = names.len() as u64;
+        overview.overdue.devices = names
+            .iter()
+            .map(|name| OverdueDevice { name: (*name).to_owned(), ..OverdueDevice::default() })
+            .collect();
+        overview
+    }
+
+    #[test]
+    fn only_the_first_late_device_and_the_last_returning_one_are_reported_within_a_minute() {
+        let mut reporter = reporter();
+        for (second, names, is_due) in [
+            (0, &[][..], true),
+            (10, &["a"], true),
+            (20, &["b", "a"], false),
+            (30, &["b"], false),
+            (70, &["b"], true),
+            (200, &["b"], false),
+            (210, &["c", "b"], true),
+            (220, &[], true),
+        ] {
+            assert_eq!(reporter.sample(&with_overdue(second, names)).is_some(), is_due, "{second}");
+        }
+    }
+
+    #[test]
+    fn a_further_late_device_waits_for_the_budget_as_normal_priority_does() {
+        let ample = BudgetStatus { saved_bytes: 10_000, ..BudgetStatus::default() };
+        let held =
+            |only_low| BudgetStatus { held: Some(BudgetHold { only_low, ..BudgetHold::default() }), ..ample };
+        for (budget, is_due) in [
+            (ample, true),
+            (held(true), true),
+            (held(false), false),
+            (BudgetStatus { saved_bytes: 100, ..ample }, false),
+            (BudgetStatus { pack_delay_ms: 600_000, ..ample }, false),
+        ] {
+            let mut reporter = reporter();
+            let mut sample = |second, names: &[&str]| {
+                let usage = Some(DataUsage { budget: Some(budget), ..DataUsage::default() });
+                let bridges = vec![BridgeView { name: "up".into(), usage, ..BridgeView::default() }];
+                reporter
+                    .sample(&Overview { bridges, ..with_overdue(second, names) })
+                    .map(|report| report.overdue)
+            };
+            assert_eq!([sample(0, &[]), sample(10, &["a"])], [Some(0), Some(1)]);
+            assert_eq!(sample(100, &["b", "a"]).is_some(), is_due, "{budget:?}");
+            assert_eq!(sample(1000, &["c", "b", "a"]), Some(3), "the regular report does not wait");
+        }
     }
 
     #[test]
