@@ -35,7 +35,7 @@ impl Session {
         }
         let copies = ids.len().min(COPIES_MAX);
         let in_flight = usize::from(self.inflight.count());
-        in_flight == 0 || in_flight + copies <= usize::from(self.window_max)
+        in_flight == 0 || in_flight + copies <= usize::from(self.window.size())
     }
 
     /// Leaves `last` the identifier with the highest QoS, and returns the copies that go in front of it.
@@ -95,7 +95,7 @@ impl Session {
 
     /// Puts a further copy in flight. `None`: the window is too small for it, and it goes with QoS 0.
     fn track_copy(&mut self, queue: QueueRef) -> Option<DeliveryId> {
-        if self.inflight.count() >= self.window_max || !self.inflight.has_slot() {
+        if self.inflight.count() >= self.window.size() || !self.inflight.has_slot() {
             return None;
         }
         let id = self.inflight.next_id()?;
