@@ -1,7 +1,8 @@
 //! What a transaction asks of the limits of retained messages.
 //!
 //! Its messages are tried in their order, as [`publish`](Retained::publish) will treat them, on a record of what
-//! the earlier ones have changed.
+//! the earlier ones have changed. The messages of a large commit are published over many turns, so the room that
+//! they still need is reserved meanwhile.
 //!
 //! Bound: one entry for each topic, as far as the caller has memory for it. A topic without an entry counts again
 //! with each message that makes it grow, so the demand is then too high rather than too low.
@@ -42,14 +43,15 @@ impl RetainedDemand {
         self.memory_max = self.memory().saturating_add(bytes);
     }
 
+    /// The most by which the retained messages have grown when one must be retained. `None`: none needs room.
+    pub(crate) fn peak(&self) -> Option<Growth> {
+        self.for_new_topics.into_iter().chain(self.for_replacements).reduce(Growth::max)
+    }
+
     /// Records that a message must be retained at this `growth`.
     fn require(&mut self, growth: Growth, is_new_topic: bool) {
         let peak = if is_new_topic { &mut self.for_new_topics } else { &mut self.for_replacements };
-        let earlier = peak.unwrap_or(growth);
-        *peak = Some(Growth {
-            topics: earlier.topics.max(growth.topics),
-            bytes: earlier.bytes.max(growth.bytes),
-        });
+        *peak = Some(peak.unwrap_or(growth).max(growth));
     }
 
     /// Records that the memory of a topic's message changes from `before` to `after`.
@@ -106,6 +108,22 @@ impl Retained {
             }
         }
         Ok(())
+    }
+
+    /// What counts against the limits now, as the growth of an empty table.
+    pub(crate) fn level(&self) -> Growth {
+        Growth { topics: self.table().counted_messages() as i64, bytes: self.table().counted_bytes() as i64 }
+    }
+
+    /// Keeps the room for these `needs` from all messages, in place of what was reserved before.
+    pub(crate) fn reserve(&mut self, needs: impl IntoIterator<Item = Growth>) {
+        let none = Growth::default();
+        self.rows.reserve(needs.into_iter().fold(none, |sum, need| sum + need.max(none)));
+    }
+
+    /// Whether a large commit holds room, which it may not use up.
+    pub(crate) fn has_reserved_room(&self) -> bool {
+        self.table().reserved.topics > 0 || self.table().reserved.bytes > 0
     }
 
     /// Whether the limits still have the room that `demand` has found.

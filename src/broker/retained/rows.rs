@@ -5,7 +5,7 @@ use std::time::Duration;
 use tidegate_model::storage::Space;
 use tidegate_model::{BrokerConfig, Message, Mono, Now, Qos, Wall};
 
-use super::table::{RetainedTable, SetOutcome};
+use super::table::{Growth, RetainedTable, SetOutcome};
 use crate::journal::{CommitPoint, Journal};
 
 /// The key of a row in stores of releases up to 0.15.0, which queued a message without room like any other. Without
@@ -51,6 +51,10 @@ impl Rows {
             store_has_more: false,
             next_expiry: None,
         }
+    }
+
+    pub(super) fn reserve(&mut self, room: Growth) {
+        self.values.reserved = room;
     }
 
     pub(super) fn values(&self) -> &RetainedTable {

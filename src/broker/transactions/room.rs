@@ -19,7 +19,7 @@ use crate::origin::{MessageOrigin, NotRetained, Skipping};
 use crate::queue::group::unused::QueueHolds;
 use crate::queue::overflow::Amount;
 use crate::queue::{Queue, QueueRef};
-use crate::retained::RetainedDemand;
+use crate::retained::{Growth, RetainedDemand};
 use crate::session::transaction::{Action, Settlement, Transaction};
 
 /// Why a transaction, or one more message of it, is not accepted now.
@@ -36,9 +36,16 @@ pub(super) struct Checked {
     /// What the whole transaction asks of its queues.
     pub(super) demand: Demand,
     pub(super) skipping: Skipping,
+    /// For a large transaction, the room among the retained messages that it still needs.
+    pub(super) retained: Option<Growth>,
 }
 
 impl Checked {
+    /// Records that publishing a part of the transaction has made the retained messages grow.
+    pub(super) fn use_retained(&mut self, growth: Growth) {
+        self.retained = self.retained.map(|needed| needed - growth);
+    }
+
     /// The bytes of memory that this takes.
     pub(super) fn memory(&self) -> u64 {
         self.demand.memory() + 2 * (self.skipping.len() * size_of::<(QueueRef, u32)>()) as u64
@@ -95,7 +102,8 @@ pub(super) fn check(
     let settled = settled(dispatcher, key, transaction);
     let skipping =
         dispatcher.skipping(&demand, |queue| settled.get(&queue).copied().unwrap_or_default(), origin);
-    Ok(Checked { demand, skipping })
+    let retained = transaction.staged.as_ref().and_then(|staged| staged.retained.peak());
+    Ok(Checked { demand, skipping, retained })
 }
 
 /// What the transaction of the session `key` takes out of each queue that limits it. A worker may put a job back in

@@ -19,6 +19,7 @@ use super::rejection::{FullQueue, Obstacle, Rejection};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::queues::owners::Owners;
 use crate::dispatch::space::{Displacing, NoSpace};
+use crate::origin::NotRetained;
 use crate::queue::flow_control::{ConsumerState, Wait};
 use crate::router::{Route, Sink};
 
@@ -111,6 +112,10 @@ impl Dispatcher {
         match rejection {
             // Waiting helps with a full disk, but not with the limit on the number of queues.
             Rejection::NoQueue(overflow) => self.disk.store_is_full() && waits_under(*overflow),
+            // Room among the retained messages may never come, but a large commit's reservation ends.
+            Rejection::Retained(NotRetained::Limit) => {
+                may_wait == MayWait::Always && self.retained.has_reserved_room()
+            }
             Rejection::Retained(_) | Rejection::Other(_) => false,
             Rejection::Queues(full) => {
                 for FullQueue { key, obstacle, .. } in full {

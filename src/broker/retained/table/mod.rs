@@ -64,7 +64,7 @@ pub enum RetainedLimit {
 
 /// By how much the table would change. Deletions make it negative.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Growth {
+pub(crate) struct Growth {
     pub(super) topics: i64,
     pub(super) bytes: i64,
 }
@@ -76,6 +76,27 @@ impl Growth {
             topics: self.topics + i64::from(after > 0) - i64::from(before > 0),
             bytes: self.bytes.saturating_add_unsigned(after).saturating_sub_unsigned(before),
         }
+    }
+
+    /// The larger figure of both, for each limit.
+    pub(super) fn max(self, other: Self) -> Self {
+        Self { topics: self.topics.max(other.topics), bytes: self.bytes.max(other.bytes) }
+    }
+}
+
+impl std::ops::Add for Growth {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { topics: self.topics + other.topics, bytes: self.bytes + other.bytes }
+    }
+}
+
+impl std::ops::Sub for Growth {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self { topics: self.topics - other.topics, bytes: self.bytes - other.bytes }
     }
 }
 
@@ -97,6 +118,8 @@ pub struct RetainedTable {
     bytes_max: u64,
     growth_bytes_max: u64,
     bytes: u64,
+    /// The room that large commits still need. It counts against the limits, and is never negative.
+    pub(super) reserved: Growth,
     /// The bytes of the restored messages, with the lowest overhead that any release has charged.
     restored_bytes: u64,
     /// Topics that the limits neither count nor reject.
@@ -118,6 +141,7 @@ impl RetainedTable {
             bytes_max: limits.retained_bytes_max,
             growth_bytes_max: limits.retained_growth_bytes_max(),
             bytes: 0,
+            reserved: Growth::default(),
             restored_bytes: 0,
             exempt: BTreeSet::new(),
             slots: Vec::new(),
@@ -192,8 +216,9 @@ impl RetainedTable {
         let freed = slot.map_or(0, |slot| Self::cost(self.message(slot)));
         let bytes = self.bytes - freed + Self::cost(message);
         let is_new = slot.is_none();
-        let may_lack_slot = is_new && self.len() >= self.messages_max;
-        let may_lack_bytes = bytes > self.bytes_max && Self::cost(message) > freed;
+        let may_lack_slot = is_new && self.len() + self.reserved.topics as usize >= self.messages_max;
+        let may_lack_bytes =
+            bytes + self.reserved.bytes as u64 > self.bytes_max && Self::cost(message) > freed;
         let is_near_limit = may_lack_slot || may_lack_bytes;
         if is_near_limit && !self.exempt.contains(message.topic()) {
             self.check_limits(Growth::default().with(freed, Self::cost(message)), is_new)?;
@@ -213,11 +238,13 @@ impl RetainedTable {
 
     /// See [`allows`](Self::allows). Exempt topics do not count.
     fn check_limits(&self, growth: Growth, adds_topic: bool) -> Result<(), RetainedLimit> {
+        let growth = growth + self.reserved;
         let topics = (self.counted_messages() as u64).saturating_add_signed(growth.topics);
         if adds_topic && topics > self.messages_max as u64 {
             return Err(RetainedLimit::Messages);
         }
-        let growth_max = if adds_topic { 0 } else { self.growth_bytes_max };
+        // A table that has grown beyond its limit would take no reserved topic.
+        let growth_max = if adds_topic || self.reserved.topics > 0 { 0 } else { self.growth_bytes_max };
         if self.counted_bytes().saturating_add_signed(growth.bytes)
             > self.bytes_max.saturating_add(growth_max)
         {

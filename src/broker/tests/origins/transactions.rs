@@ -116,6 +116,50 @@ fn a_commit_is_rejected_unless_all_its_retained_messages_fit() {
     }
 }
 
+/// Two large transactions with `count` retained messages each. That of `a` is committed, and its messages are
+/// not published yet. Returns the commit of `b`.
+fn applying(retained_messages_max: u32, count: usize) -> (Scene, (ConnId, ClientCommand)) {
+    let limits = BrokerConfig { retained_messages_max, ..BrokerConfig::default() };
+    let mut scene = Scene::new(Sender::LargeTransaction, limits);
+    let [first, second] = ["a", "b"].map(|client| {
+        let value = |number| scene.rig.message(&format!("{client}/{number}"), "x", Qos::AtLeastOnce, true);
+        let messages: Vec<_> = (0..count).map(value).collect();
+        scene.ready(client, &messages)
+    });
+    scene.rig.broker.handle(first.0, first.1, scene.rig.now());
+    (scene, second)
+}
+
+#[test]
+fn a_commit_waits_for_a_large_one_that_is_about_to_take_its_retained_room() {
+    let (mut scene, (conn, commit)) = applying(1199, 600);
+    let later = scene.rig.broker.handle_or_wait(conn, commit, true, scene.rig.now()).not_now();
+    scene.rig.turn();
+
+    assert_eq!(scene.rig.transact(conn, *later.unwrap().command), NO_ROOM);
+    assert_eq!((scene.retained("a/599"), scene.retained("b/0")), (Some(1), None));
+}
+
+#[test]
+fn two_large_commits_that_fit_together_retain_all_their_messages() {
+    let (mut scene, (conn, commit)) = applying(1200, 600);
+    assert_eq!(scene.rig.transact(conn, commit), TransactOutcome::Done);
+    assert_eq!((scene.retained("a/599"), scene.retained("b/599")), (Some(1), Some(1)));
+    assert!(!scene.rig.broker.dispatcher.retained.has_reserved_room());
+}
+
+#[test]
+fn a_single_message_gets_only_the_retained_room_that_a_large_commit_leaves() {
+    let (mut scene, (conn, _)) = applying(601, 600);
+    for topic in ["fits", "too-many"] {
+        let message = scene.rig.message(topic, "x", Qos::AtLeastOnce, true);
+        let publish = ClientCommand::Publish(tidegate_model::api::PublishRequest { tag: TAG, message });
+        scene.rig.broker.handle(conn, publish, scene.rig.now());
+    }
+    scene.rig.turn();
+    assert_eq!(["fits", "too-many", "a/599"].map(|topic| scene.retained(topic)), [Some(1), None, Some(1)]);
+}
+
 #[test]
 fn retained_messages_that_grow_too_much_together_leave_the_older_ones() {
     // With the second limit, only the first message stays in memory.
