@@ -82,6 +82,14 @@ impl Counts {
         }
     }
 
+    /// Counts so many messages that an operator has removed at once.
+    pub(super) fn purged(&mut self, messages: u64) {
+        if let Some(account) = &mut self.account {
+            account.ledger.leave(Outflow::Purged, messages);
+        }
+        self.rare().purged += messages;
+    }
+
     /// Recounts the message that was just dropped as one that never joined the queue.
     pub(super) fn recount_as_dropped_new(&mut self) {
         self.enqueued -= 1;

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
-use tidegate_model::{Calendar, QueueDef};
+use tidegate_model::{Calendar, QueueDef, Seq};
 
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
@@ -96,16 +96,77 @@ impl Rig {
     }
 }
 
+/// Purges the message `seq` of the queue `jobs` alone.
+fn make_hole(rig: &mut Rig, seq: Seq) {
+    let range = SearchRange { from: seq, end: 0, count: 1 };
+    assert_eq!(rig.search_step("jobs", SearchAction::Purge, range).unwrap().done, 1);
+}
+
+#[test]
+fn a_purge_without_a_condition_reads_nothing_and_spares_what_is_in_flight() {
+    let mut rig = small();
+    let worker = rig.transient("w");
+    rig.consume(worker, ConsumeRequest { messages_max: 2, ..consumer(1) });
+    fill(&mut rig, QUEUE, 100);
+    let sent = rig.deliveries(worker);
+
+    // The second round meets what the first has left.
+    for _ in 0..2 {
+        import(&mut rig, "jobs", 3000);
+        let before = (rig.read, rig.queue(QUEUE).messages);
+        let Worked { done, steps, .. } = rig.work_on("jobs", SearchAction::Purge);
+        assert_eq!((rig.read, done + 2, steps), (before.0, before.1, 1));
+    }
+    let bytes: u32 = sent.iter().map(|delivery| delivery.message.size()).sum();
+    assert_eq!((rig.queue(QUEUE).messages, rig.queue(QUEUE).bytes), (2, bytes.into()));
+
+    fill(&mut rig, QUEUE, 1);
+    rig.kill_and_restart(1);
+    let worker = rig.worker("w");
+    assert_eq!(rig.drain(worker), ["0", "1", "0"]);
+}
+
+#[test]
+fn a_purge_after_a_count_reads_nothing_and_spares_later_messages() {
+    let mut rig = small();
+    import(&mut rig, "jobs", 3000);
+    let counted =
+        Condition { ends: Some(rig.broker.queue_ends("jobs").unwrap().into()), ..Condition::default() };
+    fill(&mut rig, QUEUE, 3);
+
+    let range = SearchRange { count: usize::MAX, ..SearchRange::default() };
+    let found = rig.broker.search("jobs", &counted, SearchAction::Purge, range, rig.now()).unwrap().unwrap();
+    assert_eq!((found.done, found.next), (3000, None));
+    rig.turn();
+    let worker = rig.worker("w");
+    assert_eq!(rig.drain(worker), ["0", "1", "2"]);
+}
+
+#[test]
+fn a_page_that_was_read_before_a_purge_brings_no_message_back() {
+    let mut rig = small();
+    import(&mut rig, "jobs", 3000);
+    rig.kill_and_restart(1);
+    let worker = rig.transient("w");
+    rig.broker.handle(worker, ClientCommand::Consume(Box::new(consumer(1))), rig.now());
+    assert_eq!(rig.broker.dispatcher.loads_in_flight(), 1);
+
+    assert_eq!(rig.first_step("jobs", SearchAction::Purge), Ok(Some(3000)));
+    fill(&mut rig, QUEUE, 1);
+    assert_eq!(rig.drain(worker), ["0"]);
+}
+
 #[test]
 #[ignore = "slow"]
-fn a_purge_goes_through_a_deep_queue_in_parts_and_spares_what_is_in_flight() {
+fn a_purge_goes_through_a_deep_queue_with_a_hole_in_parts_and_spares_what_is_in_flight() {
     let mut rig = small();
     let worker = rig.transient("w");
     rig.consume(worker, ConsumeRequest { messages_max: 2, ..consumer(1) });
     fill(&mut rig, QUEUE, 3000);
     let sent = rig.deliveries(worker);
+    make_hole(&mut rig, 2000);
     let Worked { done, steps, .. } = rig.work_on("jobs", SearchAction::Purge);
-    assert_eq!(done, 2998);
+    assert_eq!(done, 2997);
     assert!(steps > 10, "{steps}");
     assert_eq!(rig.queue(QUEUE).messages, 2);
     rig.ack(worker, sent[0].id.unwrap());
@@ -267,7 +328,8 @@ fn a_purge_without_a_cursor_does_not_go_back_to_the_message_in_flight() {
     const JOBS: u64 = 3000;
     let mut rig = small();
     fill(&mut rig, QUEUE, 1);
-    import(&mut rig, "jobs", JOBS - 1);
+    import(&mut rig, "jobs", JOBS);
+    make_hole(&mut rig, 2000);
     let worker = rig.transient("w");
     rig.consume(worker, ConsumeRequest { messages_max: 1, ..consumer(1) });
     assert_eq!(rig.deliveries(worker).len(), 1);

@@ -7,7 +7,7 @@ const SHARED: &str = "$share/g/cmd";
 
 impl Rig {
     /// One step of a search without conditions.
-    fn search_step(
+    pub(super) fn search_step(
         &mut self,
         name: &str,
         action: SearchAction<'_>,
@@ -77,6 +77,18 @@ fn a_purge_spares_what_awaits_a_resend() {
         let [resent] = &rig.deliveries(pump)[..] else { panic!("one message is left") };
         assert_eq!((resent.id, resent.duplicate), (sent.id, true));
     }
+}
+
+#[test]
+fn the_backlog_behind_a_message_that_awaits_a_resend_is_purged_unread() {
+    let (mut rig, pump) = with_commands("cmd", Qos::AtLeastOnce, SessionExpiry::Never);
+    rig.lose(pump);
+    let before = rig.read;
+    assert_eq!((rig.purge_by_search("$client/pump"), rig.read), (Ok((2, 1)), before));
+
+    rig.kill_and_restart(1);
+    let (pump, _) = rig.durable("pump");
+    assert_eq!(rig.drain(pump), ["sent"]);
 }
 
 #[test]

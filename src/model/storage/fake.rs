@@ -42,7 +42,7 @@ impl State {
                     queue.entries.insert(target.seq, (message.clone(), target.options.clone()));
                 }
             }
-            Op::Settle { queue, first, count, bytes } => {
+            Op::Settle { queue, first, count, bytes } | Op::SettleUnread { queue, first, count, bytes } => {
                 let queue = self.queues.get_mut(queue).expect("the queue exists");
                 let mut sum = 0;
                 for seq in *first..first + count {

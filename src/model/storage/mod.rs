@@ -121,6 +121,18 @@ pub enum Op {
         /// Sum of the messages' [`Message::size`].
         bytes: u64,
     },
+    /// As [`Op::Settle`], and written as that, for messages that the broker has not read. Their `bytes` follow
+    /// from the queue's sum, which is a little off if another release has settled some of its messages.
+    SettleUnread {
+        /// The queue that holds the messages.
+        queue: QueueId,
+        /// The first message of the run.
+        first: Seq,
+        /// Length of the run, at least 1.
+        count: u64,
+        /// The queue's bytes without those of its other messages.
+        bytes: u64,
+    },
     /// A new, empty queue. Its identifier is larger than any before it.
     CreateQueue {
         /// The new queue's identifier.

@@ -234,14 +234,14 @@ impl HotQueue {
         first < self.floor || self.runs.range(..end).next_back().is_some_and(|(_, e)| first < *e)
     }
 
-    /// Settles `count` messages. Returns the bytes that became dead in the cold tier. With `is_replayed`,
+    /// Settles `count` messages. Returns the bytes that became dead in the cold tier. With `is_lenient`,
     /// another release may have counted `bytes`, so they need not be the sizes of the messages.
     pub fn settle(
         &mut self,
         first: Seq,
         count: u64,
         bytes: u64,
-        is_replayed: bool,
+        is_lenient: bool,
     ) -> Result<u64, Inconsistency> {
         let end = first.checked_add(count).ok_or(Inconsistency("a settled run is too long"))?;
         if count == 0 || self.is_settled_whole(first, end) {
@@ -258,7 +258,7 @@ impl HotQueue {
         let cold_count = end.min(self.hot_first).saturating_sub(first);
         let cold = if cold_count == 0 { 0 } else { bytes.saturating_sub(hot) };
         let is_plausible = if cold_count == 0 { bytes == hot } else { cold > 0 };
-        if !is_plausible && !is_replayed {
+        if !is_plausible && !is_lenient {
             return Err(Inconsistency("a settled run's bytes are not its messages' sizes"));
         }
         let too_many = Inconsistency("a settled run is larger than the queue");

@@ -76,3 +76,17 @@ fn the_queue_of_such_a_store_drains_to_no_bytes() {
         assert_eq!(totals(&path), (0, 0));
     }
 }
+
+#[test]
+fn unread_messages_are_settled_with_a_sum_that_is_a_little_off() {
+    for bytes in [MESSAGES * size() - 1, MESSAGES * size() + 1] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("tidegate.db");
+        let mut run = Driver::open(options(&path)).unwrap();
+        run.commit(vec![Op::CreateQueue { queue: QueueId(1) }]);
+        run.commit((1..=MESSAGES + 1).map(|seq| enqueue(1, seq, numbered(seq, 50))).collect());
+        run.commit(vec![Op::SettleUnread { queue: QueueId(1), first: 1, count: MESSAGES, bytes }]);
+        drop(run);
+        assert_eq!(totals(&path), (1, size()));
+    }
+}

@@ -32,12 +32,12 @@ pub(super) enum SnapshotError {
     Restarted,
 }
 
-/// `RUN-BEGUN-EPOCH`, and `-SERIAL.SPILLS.TAIL` for each queue.
+/// `RUN-BEGUN-EPOCH`, and `-SERIAL.SPILLS.TAIL.BYTES` for each queue.
 impl fmt::Display for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}-{}", *RUN, self.begun.0, self.epoch)?;
-        for QueueEnd { serial, spills, tail } in &*self.ends {
-            write!(f, "-{serial}.{spills}.{tail}")?;
+        for QueueEnd { serial, spills, tail, bytes } in &*self.ends {
+            write!(f, "-{serial}.{spills}.{tail}.{bytes}")?;
         }
         Ok(())
     }
@@ -62,8 +62,13 @@ impl FromStr for Snapshot {
 }
 
 fn queue_end(text: &str) -> Result<QueueEnd, SnapshotError> {
-    let mut parts = text.splitn(3, '.');
-    Ok(QueueEnd { serial: number(parts.next())?, spills: number(parts.next())?, tail: number(parts.next())? })
+    let mut parts = text.splitn(4, '.');
+    Ok(QueueEnd {
+        serial: number(parts.next())?,
+        spills: number(parts.next())?,
+        tail: number(parts.next())?,
+        bytes: number(parts.next())?,
+    })
 }
 
 fn number<T: FromStr>(text: Option<&str>) -> Result<T, SnapshotError> {

@@ -415,7 +415,7 @@ impl Tally {
                 self.enqueued += targets.len() as u64;
                 self.bytes += targets.len() as u64 * u64::from(message.size());
             }
-            Op::Settle { count, .. } => self.settled += count,
+            Op::Settle { count, .. } | Op::SettleUnread { count, .. } => self.settled += count,
             _ => {}
         }
     }
