@@ -24,10 +24,14 @@ fn unpacker(central: &Gateway) -> Gateway {
 
 /// Whether `bridge test` passes, and its output in one line.
 fn tested(config: &str) -> (bool, String) {
+    tested_with(config, &[])
+}
+
+fn tested_with(config: &str, flags: &[&str]) -> (bool, String) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("t.toml").display().to_string();
     std::fs::write(&file, config).unwrap();
-    let done = run_program(&["bridge", "test", "--config", &file], folder.path());
+    let done = run_program(&[&["bridge", "test", "--config", &file], flags].concat(), folder.path());
     (done.status.success(), done.output.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
@@ -82,6 +86,22 @@ fn a_site_whose_packs_only_a_wide_subscriber_gets_keeps_them_and_logs_why_once()
 }
 
 #[test]
+fn a_test_passes_at_an_unpacker_whose_consumers_want_only_real_topics_and_leaves_nothing() {
+    let unpacker = GatewayOptions::new().config("unpack = [{ filter = '+/pack' }]").start();
+    let mut database = Login::fresh(Version::V5, "database").open(unpacker.address()).unwrap();
+    database.subscribe("site/+/level", 1).unwrap();
+    for receipts in [true, false] {
+        let (has_passed, said) = tested(&site(&unpacker, receipts));
+        assert!(has_passed && said.contains("the unpacker's ACL is not tested"), "{said}");
+
+        let (has_passed, said) = tested_with(&site(&unpacker, receipts), &["--topic", "tank/level"]);
+        assert!(has_passed && !said.contains("not tested"), "{said}");
+        assert_eq!(database.message().unwrap().topic, "site/tank/level");
+    }
+    assert!(!unpacker.run(&["queue", "list"]).output.contains("dead-letters"));
+}
+
+#[test]
 fn status_and_check_name_the_risk_of_packs_without_receipts_unless_the_broker_unpacks_them() {
     for (unpack, receipts, is_at_risk) in [
         ("# no unpacker", false, true),
@@ -125,7 +145,7 @@ fn packs_always_get_receipts_and_init_says_whether_an_unpacker_has_answered() {
     assert!(nested.contains("tidegate init --unpacker --name north/unpacker\n"), "{nested}");
     let _unpacker = unpacker(&central);
     let answered = printed("site", &[]);
-    assert!(answered.ends_with("\nOK: an unpacker has stored a test message.\n"), "{answered}");
+    assert!(answered.ends_with("\nOK: an unpacker has stored a test pack.\n"), "{answered}");
     assert!(!answered.contains("--unpacker"), "{answered}");
 }
 

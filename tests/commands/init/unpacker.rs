@@ -113,7 +113,7 @@ fn with_the_unpacker_first_each_reading_arrives_once() {
     let unpacker = Unpacker::set_up(&central);
     unpacker.await_status("Ready to unpack, and no pack has arrived");
     let (gateway, printed) = set_up_gateway(&central);
-    assert!(printed.contains("\nOK: an unpacker has stored a test message."), "{printed}");
+    assert!(printed.contains("\nOK: an unpacker has stored a test pack."), "{printed}");
     publish(&gateway, readings());
     let tested = unpacker.run(&["bridge", "test"]);
     assert!(tested.status.success() && tested.output.contains("  ok      subscribe "), "{}", tested.output);

@@ -18,6 +18,8 @@ use crate::upstream::{self, Conversation};
 
 /// The longest wait for a receipt or for an incoming pack, in milliseconds.
 const ARRIVAL_MILLIS_MAX: u64 = 10_000;
+/// What a pack without messages cannot show.
+const EMPTY_PACK: &str = "the pack is empty, so the unpacker's ACL is not tested";
 
 /// The protocol side of a test. Call [`log_in`](Self::log_in) with new streams until it returns a connection,
 /// then one of the methods that consume the connection.
@@ -204,15 +206,17 @@ impl<'a> Exchange<'a> {
         }
         let Some(packs) = &config.pack else { return Ok(()) };
         let mut writer = Writer::new(&self.pack_head(packs.receipts.then_some(self.sequence)));
-        if plain.is_none()
-            && let Some(topic) = topic
-        {
+        let packed = topic.filter(|_| plain.is_none());
+        if let Some(topic) = packed {
             let pushed =
                 writer.push(&Item { topic, payload: TEST_PAYLOAD, qos: Qos::AtLeastOnce, ..Item::default() });
             pushed.map_err(|why| Failure { step: Step::Pack, fault: Fault::Other, why: why.to_string() })?;
         }
         let pack = message(&packs.topic, &writer.finish_whole(), Tag(2));
         self.publish(connection, Step::Pack, &pack, report).await?;
+        if packed.is_none() {
+            report(Progress::Remark(EMPTY_PACK.to_owned()));
+        }
         let Some(topic) = config.receipt_topic() else { return Ok(()) };
         connection.check_subscription()?;
         self.await_receipt(connection, &topic).await?;

@@ -171,7 +171,7 @@ impl Summary<'_> {
             TrialOutcome::Acknowledged => {
                 "OK: the central broker has acknowledged a test message.\n".to_owned()
             }
-            TrialOutcome::Stored => "OK: an unpacker has stored a test message.\n".to_owned(),
+            TrialOutcome::Stored => "OK: an unpacker has stored a test pack.\n".to_owned(),
             TrialOutcome::NoUnpacker => format!(
                 "NOT TESTED: the central broker has acknowledged a pack, but no unpacker answers.\n{}\
                  If one runs already, look for the cause with:\n{again}",
