@@ -7,6 +7,7 @@ use tidegate_model::topic::{self, Filter, TopicError};
 
 use crate::pattern::{Names, fill_in};
 use crate::rights::{Action, Decision, Reason, Rights, RuleLocation};
+use crate::roles::Operators;
 use crate::rules::RuleSet;
 
 /// An ACL query for one client.
@@ -31,6 +32,39 @@ pub struct Explanation {
     pub place: Option<String>,
     /// The explanation for people, in several lines.
     pub text: String,
+}
+
+/// Why a password does not let a user in over MQTT and STOMP, whatever the ACL allows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginObstacle {
+    /// The password file lacks the user.
+    UnknownUser,
+    /// See [`Operators::is_only_viewer`].
+    OnlyViewer,
+}
+
+impl LoginObstacle {
+    /// What keeps `user` out. `None`: nothing does, or there are no passwords.
+    pub fn find(operators: &Operators, user: &str) -> Option<Self> {
+        if operators.users.as_ref()?.find(user).is_none() {
+            return Some(Self::UnknownUser);
+        }
+        operators.is_only_viewer(user).then_some(Self::OnlyViewer)
+    }
+
+    /// The warning for an operator who asks what the user may do.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::UnknownUser => {
+                "this user does not exist in the password file, so no password lets it in. The answer holds only \
+                 for a login with a certificate or a token"
+            }
+            Self::OnlyViewer => {
+                "this user is only a viewer of the web UI, so it cannot log in over MQTT or STOMP with its \
+                 password. To admit it, name it in an allow of the ACL"
+            }
+        }
+    }
 }
 
 /// Decides an ACL query as the broker would, and explains the decision.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use tidegate_bridge::config::kind::{Kind, dotted};
+use tidegate_bridge::config::rules::{Direction, RuleSet};
 use tidegate_bridge::config::{LinkConfig, Protocol, Rule};
 use tidegate_model::status::{ByCause, LinkSnapshot, Status};
 
@@ -195,27 +196,33 @@ impl From<&LinkConfig> for LinkSetup {
             keep_alive_s: config.keep_alive_secs,
             config: Arc::new(config.clone()),
         };
-        let out = config.out.iter().map(|rule| RuleView::new("out", rule));
-        let rules = out.chain(config.inbound.iter().map(|rule| RuleView::new("in", rule))).collect();
+        let mut rules = RuleView::all(Direction::Out, &config.out);
+        rules.extend(RuleView::all(Direction::In, &config.inbound));
         Self { name: config.name.clone(), settings, rules, exclude: config.exclude.clone() }
     }
 }
 
 impl RuleView {
-    fn new(direction: &'static str, rule: &Rule) -> Self {
-        let remote = match &rule.remote_topic {
-            Some(template) => template.filter(),
-            None => format!("{}{}", rule.remote_prefix, rule.filter),
+    /// What becomes of the topics of each rule. Apart from the priority, an earlier and wider rule decides that.
+    fn all(direction: Direction, rules: &[Rule]) -> Vec<Self> {
+        let set = RuleSet::new(direction, rules);
+        let view = |(filter, rule): (&str, &Rule)| {
+            let (mapped, deciding) = set.map_filter(filter)?;
+            let (direction, local, remote) = match direction {
+                Direction::Out => ("out", filter.to_owned(), mapped),
+                Direction::In => ("in", mapped, filter.to_owned()),
+            };
+            Some(Self {
+                direction,
+                local,
+                remote: if deciding.is_dotted { dotted_filter(&remote) } else { remote },
+                qos: (deciding.qos as u8).min(1),
+                retain: deciding.keeps_retain(),
+                keep_qos0: deciding.keep_qos0,
+                priority: format!("{:?}", rule.priority).to_lowercase(),
+            })
         };
-        Self {
-            direction,
-            local: format!("{}{}", rule.local_prefix, rule.filter),
-            remote: if rule.is_dotted { dotted_filter(&remote) } else { remote },
-            qos: (rule.qos as u8).min(1),
-            retain: rule.keeps_retain(),
-            keep_qos0: rule.keep_qos0,
-            priority: format!("{:?}", rule.priority).to_lowercase(),
-        }
+        set.subscriptions().filter_map(view).collect()
     }
 }
 

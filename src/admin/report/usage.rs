@@ -1,5 +1,7 @@
 //! The data usage of bridges: IP bytes in both directions, in the decimal units that carriers use.
 
+use std::cmp::Reverse;
+
 use tidegate_model::status::{DataUsage, Status};
 use tidegate_model::text::{duration, instant, volume};
 
@@ -9,7 +11,9 @@ pub(crate) fn of_bridge(status: &Status, name: &str) -> Option<DataUsage> {
     let copies = || status.links.iter().filter(|link| link.bridge() == name).map(|link| link.usage);
     let mut usage = copies().max_by_key(|usage| usage.period_bytes)?;
     if let Some(budget) = &mut usage.budget {
-        budget.held = copies().filter_map(|usage| usage.held()).max_by_key(|held| held.age_ms);
+        budget.held = copies()
+            .filter_map(|usage| usage.held())
+            .min_by_key(|held| (held.only_low, Reverse(held.age_ms)));
     }
     Some(usage)
 }

@@ -17,7 +17,7 @@ pub const CLIENTS_LISTED_MAX: usize = 1000;
 pub struct Client {
     /// Client identifier.
     pub client: String,
-    /// The `client-id` header of a connected STOMP client, whose identifier is always assigned.
+    /// The `client-id` header of a STOMP client, whose identifier is always assigned.
     pub stomp_client_id: Option<String>,
     /// Whether the client is connected.
     pub connected: bool,

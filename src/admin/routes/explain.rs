@@ -13,13 +13,13 @@ use axum::routing::get;
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidegate_access::explain::{AclQuery, explain, unusable_rules};
+use tidegate_access::explain::{AclQuery, LoginObstacle, explain, unusable_rules};
 use tidegate_access::roles::Role;
 use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_model::BrokerConfig;
 
 use super::no_answer;
-use crate::http::authorize::refuse;
+use crate::http::authorize::{User, refuse};
 use crate::request::{Request, Requester};
 
 /// The state of the route: the broker, which has the ACL, and the limits on topics.
@@ -46,6 +46,7 @@ async fn answer(
     State(rules): State<Rules>,
     Query(query): Query<ExplainQuery>,
     role: Option<Extension<Role>>,
+    asker: Option<Extension<User>>,
 ) -> Result<Json<Value>> {
     let is_filter = query.topic.contains(['+', '#']) || query.topic.starts_with("$share/");
     let actions: &[(&str, Action)] = match query.action.as_deref() {
@@ -84,13 +85,21 @@ async fn answer(
     let notes = unusable_rules(&file, user, client, listener);
 
     // A user with a certificate or a token needs no password. A viewer may not probe which users exist.
+    let is_own = asker.is_some_and(|Extension(User(asker))| user == Some(&*asker));
     let needs_password = match &session {
         Some(identity) => identity.method.has_password(),
-        None => !matches!(role, Some(Extension(Role::Viewer))),
+        None => is_own || !matches!(role, Some(Extension(Role::Viewer))),
     };
-    let is_unlisted = operators.users.is_some() && user.is_some_and(|user| operators.stored(user).is_none());
-    let unknown_user = needs_password && is_unlisted;
-    Ok(Json(
-        json!({ "api": 1, "answers": answers, "notes": notes, "has_rules": has_rules, "unknown_user": unknown_user }),
-    ))
+    let obstacle = match user {
+        Some(user) if needs_password => LoginObstacle::find(&operators, user),
+        _ => None,
+    };
+    Ok(Json(json!({
+        "api": 1,
+        "answers": answers,
+        "notes": notes,
+        "has_rules": has_rules,
+        "unknown_user": obstacle == Some(LoginObstacle::UnknownUser),
+        "login_warning": obstacle.map(LoginObstacle::text),
+    })))
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
-use tidegate_access::explain::{AclQuery, Explanation, explain, unusable_rules};
+use tidegate_access::explain::{AclQuery, Explanation, LoginObstacle, explain, unusable_rules};
+use tidegate_access::roles::Operators;
 use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_settings::Settings;
 
@@ -98,6 +99,13 @@ fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanatio
         notes.push("there is no access.acl_file, so no ACL restricts clients".to_owned());
     }
     let rules = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
+    // Whoever may read the ACL but not the password file still gets its answer.
+    if let Some(user) = user
+        && let Ok(access) = settings.read_access()
+        && let Some(obstacle) = LoginObstacle::find(&Operators::of(&access), user)
+    {
+        notes.push(obstacle.text().to_owned());
+    }
     let listener = args.listener.as_deref();
     notes.extend(unusable_rules(&rules, user, &args.client, listener));
     let rights = Rights::at_listener(&rules, user, &args.client, None, listener);

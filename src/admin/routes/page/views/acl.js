@@ -2,7 +2,8 @@
 
 import { get } from '../api.js';
 import { h } from '../dom.js';
-import { onLoginChange } from '../state.js';
+import { sentence, timestamp } from '../format.js';
+import { onLoginChange, redraw } from '../state.js';
 import { actions, field, form, note, pill, section } from '../widgets.js';
 
 /**
@@ -10,12 +11,12 @@ import { actions, field, form, note, pill, section } from '../widgets.js';
  * @property {{ action: keyof typeof ACTIONS, allowed: boolean, text: string }[]} answers
  * @property {string[]} notes
  * @property {boolean} has_rules
- * @property {boolean} unknown_user
+ * @property {string | null} login_warning
  */
 
 const ACTIONS = { write: 'Publish', read: 'Receive', subscribe: 'Subscribe' };
 
-/** The last result. @type {(Explanation & { topic: string }) | null} */
+/** The last result. @type {(Explanation & { topic: string, user?: string | null, at: number }) | null} */
 let result = null;
 const forget = () => { result = null; };
 addEventListener('hashchange', forget);
@@ -26,18 +27,18 @@ export function aclCheck(device) {
   const check = async (/** @type {Record<string, string>} */ values) => {
     /** @type {Explanation} */
     const explanation = await get('acl/explain', { user: device?.user, client: device?.client, ...values });
-    result = { ...explanation, topic: values.topic };
+    result = { ...explanation, topic: values.topic, user: values.user ?? device?.user, at: Date.now() };
   };
   return section('check-acl', 'Check the ACL',
     form(check,
-      h('div', { class: 'fields' },
+      h('div', { class: 'fields', oninput: () => { forget(); redraw(); } },
         !device && [field('User', 'user', { placeholder: 'anonymous' }), field('Client ID', 'client', { placeholder: 'any' })],
         field('Topic or topic filter', 'topic', { required: true, placeholder: 'plant/pump/1' })),
       actions(h('button', {}, 'Check'))),
     result && [
       h('h3', {}, result.topic),
-      result.unknown_user && h('p', { class: 'warn' }, 'This user does not exist in the password file, so no password lets it in. ',
-        'The answer holds only for a login with a certificate or a token.'),
+      note(`For ${result.user ? `the user ${result.user}` : 'an anonymous client'}, by the ACL at ${timestamp(result.at)}.`),
+      result.login_warning && h('p', { class: 'warn' }, sentence(result.login_warning)),
       h('ul', { role: 'status' }, result.answers.map(answerRow)),
       result.notes.map((text) => note(text)),
       !result.has_rules && note('There is no ACL (access.acl_file), so every client may use every topic.'),
@@ -46,5 +47,5 @@ export function aclCheck(device) {
 
 /** The first line of the text repeats the verdict. @param {Explanation['answers'][number]} answer */
 const answerRow = ({ action, allowed, text }) => h('li', {},
-  allowed ? pill('allowed', result?.unknown_user ? 'off' : 'good') : pill('denied', 'bad'),
+  allowed ? pill('allowed', result?.login_warning ? 'off' : 'good') : pill('denied', 'bad'),
   h('div', {}, ACTIONS[action], text.trim().split('\n').slice(1).map((line) => h('small', {}, line.trim()))));
