@@ -1,7 +1,7 @@
-//! Shifts the date of one gateway process, and of nothing else. Linux on x86-64.
+//! Shifts the date or the uptime of one gateway process, and of nothing else. Linux on x86-64.
 //!
 //! The program asks the kernel's vDSO directly, so libfaketime has no effect on it. Here the test overwrites
-//! `clock_gettime` in the vDSO of its own child: the system call, plus some seconds for `CLOCK_REALTIME`.
+//! `clock_gettime` in the vDSO of its own child: the system call, plus some seconds for one clock.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -10,9 +10,13 @@ use super::{Gateway, PATIENCE, eventually};
 
 pub const DAY_SECS: i64 = 86_400;
 
-/// `mov eax, 228; syscall; test edi, edi; jnz +7; add qword [rsi], SECONDS`, and behind the seconds `ret`.
-const CODE: [u8; 14] = [0xb8, 0xe4, 0, 0, 0, 0x0f, 0x05, 0x85, 0xff, 0x75, 0x07, 0x48, 0x81, 0x06];
+/// `mov eax, 228; syscall; cmp edi, CLOCK`, without the clock.
+const CALL: [u8; 9] = [0xb8, 0xe4, 0, 0, 0, 0x0f, 0x05, 0x83, 0xff];
+/// `jnz +7; add qword [rsi], SECONDS`, without the seconds.
+const ADD: [u8; 5] = [0x75, 0x07, 0x48, 0x81, 0x06];
 const RET: u8 = 0xc3;
+const CLOCK_REALTIME: u8 = 0;
+const CLOCK_MONOTONIC: u8 = 1;
 const JMP: u8 = 0xe9;
 /// Unused bytes at the end of the vDSO.
 const SPARE_BYTES: usize = 32;
@@ -42,12 +46,23 @@ impl Gateway {
 
     /// From now on its date is so many seconds ahead of the true one.
     pub fn shift_date(&self, seconds: i64) {
+        self.shift(CLOCK_REALTIME, seconds);
+    }
+
+    /// From now on it takes so many more seconds to have passed. Its threads oversleep their timeouts by as much,
+    /// so this is only for a gateway without messages.
+    pub fn shift_uptime(&self, seconds: i64) {
+        self.shift(CLOCK_MONOTONIC, seconds);
+    }
+
+    fn shift(&self, clock: u8, seconds: i64) {
         let process = format!("/proc/{}", self.pid().as_raw_nonzero());
         let memory = OpenOptions::new().read(true).write(true).open(format!("{process}/mem")).unwrap();
         let (base, image) = vdso(&process, &memory);
         let entry = symbol(&image, b"__vdso_clock_gettime\0");
         let spare = image.len() - SPARE_BYTES;
-        let code = [&CODE[..], &i32::try_from(seconds).unwrap().to_le_bytes(), &[RET]].concat();
+        let code =
+            [&CALL[..], &[clock], &ADD, &i32::try_from(seconds).unwrap().to_le_bytes(), &[RET]].concat();
         memory.write_all_at(&code, base + spare as u64).unwrap();
         let jump = [&[JMP][..], &i32::try_from(spare - entry - 5).unwrap().to_le_bytes()].concat();
         memory.write_all_at(&jump, base + entry as u64).unwrap();

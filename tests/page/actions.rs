@@ -119,7 +119,7 @@ fn dead_letters_return_only_to_where_the_operator_may_write() {
 
     click(&mut browser, "Move all 4 back");
 
-    shows(&mut browser, "2 messages remain: the ACL does not let you write to $queue/jobs");
+    shows(&mut browser, "2 messages remain: this gateway's ACL does not let you write to $queue/jobs");
     shows(&mut browser, "Moved 2 messages back.");
     let left = gateway.run(&["queue", "peek", "dead-letters"]).output;
     assert!(left.contains("plant/a") && left.contains("hall/b"), "{left}");
@@ -136,6 +136,7 @@ fn a_dead_letter_without_an_origin_can_be_moved_to_a_queue() {
     go(&mut browser, "queue/dead-letters");
     shows(&mut browser, "Move all to another queue");
     submit(&mut browser, "document.querySelector('.move form')", &[("to", "review")]);
+    click(&mut browser, "Create and move");
 
     shows(&mut browser, "Moved 1 message to review.");
     assert!(gateway.run(&["queue", "peek", "review"]).output.contains("plant/a"));

@@ -88,3 +88,33 @@ fn a_first_request_that_gets_no_response_is_asked_again() {
 
     shows(&mut browser, "No client is connected");
 }
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn a_key_expires_after_ten_minutes_and_a_login_after_twelve_hours() {
+    use crate::page::{DEFAULTS, with_web_ui};
+
+    let Some(program) = chromium() else { return };
+    let gateway = with_web_ui(DEFAULTS);
+    let mut browser = Browser::start(program);
+    let [early, late] = [(); 2].map(|()| {
+        let printed = gateway.run(&["open"]).output;
+        printed.lines().map(str::trim).find(|line| line.starts_with("http://")).expect(&printed).to_owned()
+    });
+
+    gateway.shift_uptime(8 * 60);
+    browser.open(&early);
+    browser.until("document.querySelector('nav a') !== null && location.hash === ''");
+    go(&mut browser, "log");
+    shows(&mut browser, "has logged in");
+
+    gateway.shift_uptime(10 * 60);
+    browser.open(&late);
+    browser.until("document.querySelector('.alert')?.innerText.includes('key') === true");
+
+    gateway.shift_uptime(12 * 3600);
+    go(&mut browser, "queues");
+    shows(&mut browser, "There are no queues yet.");
+    gateway.shift_uptime(12 * 3600 + 10 * 60);
+    shows(&mut browser, "You were signed out: a login lasts for 12 hours.");
+}

@@ -5,12 +5,14 @@
 
 mod accessibility;
 mod actions;
+mod decisions;
 mod details;
 mod devtools;
 mod every_screen;
 mod lost_logins;
 mod marks;
 mod messages;
+mod moves;
 mod navigation;
 mod queues;
 mod secrets;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use axum::extract::{Path, Query, State};
+use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Result;
 use axum::routing::get;
@@ -20,7 +20,7 @@ use tidegate_model::refusals::text::plain;
 
 use super::cursor::Cursor;
 use super::no_answer;
-use super::queues::call;
+use super::queues::{QueueName, call};
 use super::queues_page::unknown;
 use crate::http::authorize::refuse;
 use crate::request::conditions::{Conditions, MessageFilter};
@@ -60,7 +60,7 @@ struct MessageQuery {
 
 async fn messages(
     State(broker): State<Requester>,
-    Path(name): Path<String>,
+    QueueName { meant: name, .. }: QueueName,
     Query(query): Query<MessageQuery>,
     Query(conditions): Query<Conditions>,
 ) -> Result<Json<Value>> {
@@ -134,7 +134,7 @@ fn message(one: &Peeked) -> Value {
 
 async fn groups(
     State(broker): State<Requester>,
-    Path(name): Path<String>,
+    QueueName { meant: name, .. }: QueueName,
 ) -> Result<Json<GroupsEnvelope>, RequestError> {
     let mut cursor = Cursor::new(name, MessageFilter::default(), false, 0);
     let began = Instant::now();

@@ -8,27 +8,67 @@
 //! Each does part of the work and returns a cursor: repeat it with `from` and `end` until there is no `next`. A
 //! change is durable before its response.
 
-use axum::extract::{Query, State};
+mod job_log;
+
+use axum::extract::{FromRequestParts, Path, Query, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::json;
 use tidegate_model::refusals::text::plain;
 use tidegate_model::text::messages;
 use tracing::info;
 
+use crate::report::overview::without_queue_prefix;
 use crate::request::conditions::Conditions;
-use crate::request::queues::{PEEK_COUNT, QueueAction, QueueRequest, QueueResponse, Search};
-use crate::request::{Request, RequestError, Requester};
+use crate::request::queues::{PEEK_COUNT, QueueAction, QueueRequest, QueueResponse, Search, meant_name};
+use crate::request::{NoReply, Request, RequestError, Requester};
+pub(super) use job_log::JobLog;
 
 /// The length at which a name is truncated in the log.
 const NAME_BYTES_MAX: usize = 64;
 
-type Source = State<Requester>;
+/// Who has made a change on the Unix socket, for the log.
+const TERMINAL: &str = "the terminal";
 
-/// Sends a request. If it changes something, that is logged as done `by` this user.
+type Source = State<Requester>;
+type Jobs = Extension<JobLog>;
+
+/// The queue that the path of a request names.
+pub(super) struct QueueName {
+    /// The name as the request has it.
+    pub(super) typed: String,
+    /// The name that the broker knows the queue by.
+    pub(super) meant: String,
+}
+
+impl FromRequestParts<Requester> for QueueName {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, broker: &Requester) -> Result<Self, Response> {
+        let path = Path::<String>::from_request_parts(parts, broker).await;
+        let Path(typed) = path.map_err(IntoResponse::into_response)?;
+        let meant = resolve(broker, &typed).await.map_err(IntoResponse::into_response)?;
+        Ok(Self { typed, meant })
+    }
+}
+
+/// The [name that is meant](meant_name) by `typed`.
+pub(super) async fn resolve(broker: &Requester, typed: &str) -> Result<String, RequestError> {
+    if without_queue_prefix(typed).is_none() {
+        return Ok(typed.to_owned());
+    }
+    match call(broker, QueueRequest::Queues, "").await? {
+        QueueResponse::Queues(queues) => Ok(meant_name(typed, &queues).to_owned()),
+        _ => Err(NoReply::Timeout.into()),
+    }
+}
+
+/// Sends a request. If it changes something, that is logged as done `by` this user. The steps of a purge or a
+/// move go through a [`JobLog`].
 pub(super) async fn call(
     broker: &Requester,
     request: QueueRequest,
@@ -42,27 +82,13 @@ pub(super) async fn call(
 }
 
 async fn respond(broker: &Requester, request: QueueRequest) -> Response {
-    call(broker, request, "the terminal").await.map(Json).into_response()
+    call(broker, request, TERMINAL).await.map(Json).into_response()
 }
 
 /// What was done, for the log; `None`: nothing.
 fn audit_text(request: &QueueRequest, response: &QueueResponse) -> Option<String> {
     let shown = |name: &str| plain(name, NAME_BYTES_MAX);
-    let deleted = |count: u64, queue: &str| format!("deleted {} of {}", messages(count), shown(queue));
-    let moved = |count: u64, queue: &str, to: &Option<String>| {
-        let to = to.as_ref().map_or("back to their origin".to_owned(), |to| format!("to {}", shown(to)));
-        format!("moved {} of {} {to}", messages(count), shown(queue))
-    };
     match (request, response) {
-        (QueueRequest::Purge(queue), &QueueResponse::Progress(count @ 1.., _)) => Some(deleted(count, queue)),
-        (QueueRequest::Move(queue, to, _), &QueueResponse::Progress(count @ 1.., _)) => {
-            Some(moved(count, queue, to))
-        }
-        (QueueRequest::Search(search), QueueResponse::Found(part)) if part.done > 0 => match &search.action {
-            QueueAction::Show { .. } | QueueAction::Count => None,
-            QueueAction::Purge => Some(deleted(part.done, &search.queue)),
-            QueueAction::Move(to) => Some(moved(part.done, &search.queue, to)),
-        },
         (QueueRequest::Import(queue, _), QueueResponse::Progress(count, _)) if *count > 0 => {
             Some(format!("imported {} into {}", messages(*count), shown(queue)))
         }
@@ -131,6 +157,7 @@ pub(crate) fn router(broker: Requester) -> Router {
         )
         .route("/transactions/commit", post(commit))
         .route("/transactions/rollback", post(rollback))
+        .layer(Extension(JobLog::default()))
         .with_state(broker)
 }
 
@@ -138,26 +165,34 @@ async fn peek(State(broker): Source, Query(query): Query<QueueQuery>) -> Respons
     respond(&broker, QueueRequest::Peek(query.queue, query.count.unwrap_or(PEEK_COUNT))).await
 }
 
-async fn search(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
+async fn search(State(broker): Source, Extension(jobs): Jobs, Query(query): Query<QueueQuery>) -> Response {
     let whole = query.whole.unwrap_or(false);
-    filtered(&broker, query, QueueAction::Show { whole }).await
+    filtered(&broker, &jobs, query, QueueAction::Show { whole }).await
 }
 
-async fn count(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
-    filtered(&broker, query, QueueAction::Count).await
+async fn count(State(broker): Source, Extension(jobs): Jobs, Query(query): Query<QueueQuery>) -> Response {
+    filtered(&broker, &jobs, query, QueueAction::Count).await
 }
 
-async fn purge_matching(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
-    filtered(&broker, query, QueueAction::Purge).await
+async fn purge_matching(
+    State(broker): Source,
+    Extension(jobs): Jobs,
+    Query(query): Query<QueueQuery>,
+) -> Response {
+    filtered(&broker, &jobs, query, QueueAction::Purge).await
 }
 
-async fn move_matching(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
+async fn move_matching(
+    State(broker): Source,
+    Extension(jobs): Jobs,
+    Query(query): Query<QueueQuery>,
+) -> Response {
     let to = query.to.clone();
-    filtered(&broker, query, QueueAction::Move(to)).await
+    filtered(&broker, &jobs, query, QueueAction::Move(to)).await
 }
 
 /// Handles one part of the matching messages.
-async fn filtered(broker: &Requester, query: QueueQuery, action: QueueAction) -> Response {
+async fn filtered(broker: &Requester, jobs: &JobLog, query: QueueQuery, action: QueueAction) -> Response {
     let conditions = query.conditions();
     let parsed = if action.is_change() { conditions.parse_for_change() } else { conditions.parse() };
     let filter = match parsed {
@@ -172,7 +207,7 @@ async fn filtered(broker: &Requester, query: QueueQuery, action: QueueAction) ->
     let from = query.from.unwrap_or(0);
     let end = query.end.unwrap_or(0);
     let search = Search { queue: query.queue, filter, action, count, from, end, snapshot: query.snapshot };
-    respond(broker, QueueRequest::Search(Box::new(search))).await
+    jobs.step(broker, QueueRequest::Search(Box::new(search)), TERMINAL).await.map(Json).into_response()
 }
 
 async fn delete(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {

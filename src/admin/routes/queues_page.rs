@@ -19,7 +19,7 @@ use tidegate_model::refusals::text::plain;
 use tidegate_model::text;
 use tidegate_model::text::units::Volume;
 
-use super::queues::call;
+use super::queues::{JobLog, QueueName, call, resolve};
 use super::{acl, no_answer};
 use crate::http::authorize::{Actor, User, name, refuse};
 use crate::report::overview::{QueueKind, QueueView};
@@ -50,6 +50,7 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
         .route("/api/v1/queues/{name}/purge", post(purge))
         .route("/api/v1/links/{name}/retry", post(retry))
         .route("/api/v1/bridges/{name}/grant", post(grant))
+        .layer(Extension(JobLog::default()))
         .with_state(broker)
 }
 
@@ -80,7 +81,10 @@ async fn queues(State(broker): State<Requester>, Query(query): Query<QueueListQu
     Ok(Json(json!({ "api": 1, "now": now, "queues": shown, "next": next, "total": total, "empty": empty })))
 }
 
-async fn queue(State(broker): State<Requester>, Path(name): Path<String>) -> Result<Json<Value>> {
+async fn queue(
+    State(broker): State<Requester>,
+    QueueName { meant: name, .. }: QueueName,
+) -> Result<Json<Value>> {
     // The totals of the bridge's queues would include the messages that do have a rule.
     if QueueKind::parse(&name).0 == QueueKind::Bridge && name.ends_with(UNMATCHED_SUFFIX) {
         let error = "the messages of a removed rule have no totals here; request /messages below this path";
@@ -128,32 +132,38 @@ async fn check_seen(broker: &Requester, name: &str, seen: Option<u64>) -> Result
 
 async fn move_messages(
     State(broker): State<Requester>,
-    Path(queue): Path<String>,
+    Extension(jobs): Extension<JobLog>,
+    QueueName { meant: queue, .. }: QueueName,
     by: Option<Extension<Actor>>,
     user: Option<Extension<User>>,
     Json(body): Json<ChangeBody>,
 ) -> Result<Response> {
+    let to = match &body.to {
+        Some(typed) => Some(resolve(&broker, typed).await?),
+        None => None,
+    };
     // The topics of the messages are not known here, so a bridge's queue needs a rule for its own name.
-    if let (Some(Extension(user)), Some(to)) = (&user, &body.to) {
+    if let (Some(Extension(user)), Some(to)) = (&user, &to) {
         acl::check_queue(&broker, user, to, &[to.as_str()]).await?;
     }
     check_seen(&broker, &queue, body.seen).await?;
-    let request = QueueRequest::Move(queue, body.to, user.map(|Extension(User(user))| user));
-    Ok(progress(call(&broker, request, &name(by)).await?, "moved"))
+    let request = QueueRequest::Move(queue, to, user.map(|Extension(User(user))| user));
+    Ok(progress(jobs.step(&broker, request, &name(by)).await?, "moved"))
 }
 
 async fn purge(
     State(broker): State<Requester>,
-    Path(queue): Path<String>,
+    Extension(jobs): Extension<JobLog>,
+    QueueName { typed, meant: queue }: QueueName,
     by: Option<Extension<Actor>>,
     Json(body): Json<ChangeBody>,
 ) -> Result<Response> {
-    if body.name.as_deref() != Some(&queue) {
+    if body.name != Some(typed) {
         let error = "repeat the name of the queue to confirm: its messages are deleted permanently";
         return Err(refuse(StatusCode::CONFLICT, "name", error).into());
     }
     check_seen(&broker, &queue, body.seen).await?;
-    let response = call(&broker, QueueRequest::Purge(queue.clone()), &name(by)).await?;
+    let response = jobs.step(&broker, QueueRequest::Purge(queue.clone()), &name(by)).await?;
 
     // Whoever withdraws a command must learn that some could not be withdrawn.
     if let QueueResponse::Progress(deleted, 0) = response

@@ -17,19 +17,22 @@ const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id))
 
 /** @param {string} tab @param {Child} content */
 export function drawFrame(tab, content) {
-  const { overview, unreachable, respondedAt, error, result } = state;
+  const { overview, unreachable, respondedAt, error, result, progress } = state;
   const silence = unreachable ? `No response from the gateway since ${timestamp(respondedAt)}. Retrying every 5 s.` : '';
   document.body.classList.toggle('stale', unreachable);
-  fill(element('main'), alert(silence), notices(result, error), content);
+  fill(element('main'), alert(silence), notices(progress, result, error), content);
   const mark = unreachable ? '○ ' : overview?.health.state === 'ready' ? '' : '● ';
   document.title = overview ? mark + overview.gateway.name : 'tidegate';
   fill(element('head'), overview && header(overview, tab));
   fill(element('foot'), overview && footer(overview));
 }
 
-/** An action may have done a part before it failed. @param {string} result @param {string} error */
-const notices = (result, error) => (result || error)
-  && h('div', { class: 'notices' }, result && h('p', { class: 'result', role: 'status' }, result), alert(error));
+/** An action may have done a part before it failed. @param {string} progress @param {string} result @param {string} error */
+const notices = (progress, result, error) => (progress || result || error)
+  && h('div', { class: 'notices' },
+    progress && h('p', { class: 'progress' }, progress),
+    result && h('p', { class: 'result', role: 'status' }, result),
+    alert(error));
 
 /** @param {Overview} overview @param {string} current */
 function header({ gateway }, current) {

@@ -85,7 +85,8 @@ function turn(label, isPossible, changes) {
   const go = () => {
     if (!isPossible) return;
     setParams(changes);
-    scrollTo(0, 0);
+    // The keyboard's focus stays on this button, which must stay in view.
+    if (!document.activeElement?.matches('.pager :focus-visible')) scrollTo(0, 0);
   };
   return button(label, go, { 'aria-disabled': String(!isPossible) });
 }

@@ -29,6 +29,8 @@ export const state = {
   error: '',
   /** What the user's last action has done. */
   result: '',
+  /** How far a purge or a move has come. It stops if the user leaves the page. */
+  progress: '',
 };
 
 export const isOperator = () => state.login.rights === 'operator';
@@ -57,6 +59,6 @@ export function changeLogin(login) {
   state.ended = login.rights ? '' : login.ended ?? 'unknown';
   // Only a response of the gateway changes a login, so the sign-in form never stands beside "No response".
   Object.assign(state, { respondedAt: Date.now(), unreachable: false });
-  Object.assign(state, { overview: null, locked: false, error: '', result: '' });
+  Object.assign(state, { overview: null, locked: false, error: '', result: '', progress: '' });
   events.dispatchEvent(new Event('login'));
 }

@@ -87,6 +87,7 @@ async function deleteUser(name) {
   if (!await confirm({ title: `Delete the user ${name}?`, text, action: 'Delete user', name })) return;
   /** @type {{ trouble: string | null }} */
   const { trouble } = await send('DELETE', pathOf(name));
+  if (changed?.name === name) changed = null;
   if (trouble) throw new Error(trouble);
   tell(`Deleted the user ${name}.`);
 }
@@ -119,5 +120,5 @@ const userRow = ({ name, rights }) => h('li', {},
   h('div', {},
     h('a', { href: `#devices?${new URLSearchParams({ user: name })}`, title: 'Clients with this user' }, name),
     rights && h('small', {}, `Web UI ${rights}`)),
-  h('a', { class: 'button', href: link('access', name) }, 'Set password'),
+  h('a', { class: 'button', href: link('access', name), onclick: () => scrollTo(0, 0) }, 'Set password'),
   button('Delete…', () => deleteUser(name), { name }));

@@ -91,11 +91,13 @@ function connections({ connections: all }, now) {
 }
 
 /** @param {Client} client @param {ClientDetails} details */
-async function disconnect({ client: name, kept, backlog }, { will }) {
+async function disconnect({ client: name, kept, backlog, under_way: inFlight }, { will, transactions: open }) {
   const lost = counted(backlog?.ends_with_session ?? 0, 'queued message');
   const session = kept ? 'Its session is kept.' : `Its session ends, with ${lost}.`;
   const published = will ? ` Its will is published to ${will.topic}${will.delay_s ? ' after the will delay' : ''}.` : '';
-  const text = `This disconnects 1 client. It can connect again at once. ${session}${published}`;
+  const work = (inFlight ? ` It has not acknowledged ${counted(inFlight, 'message')} in flight.` : '')
+    + (open.length ? ` ${counted(open.length, 'open transaction is', 'open transactions are')} aborted.` : '');
+  const text = `This disconnects 1 client. It can connect again at once. ${session}${work}${published}`;
   if (await confirm({ title: `Disconnect ${name}?`, text, action: 'Disconnect' })) {
     await send('POST', `${pathOf(name)}/disconnect`);
     tell(`Disconnected ${name}.`);

@@ -91,7 +91,7 @@ const deviceColumns = (now) => [
 export function rejections(all, now, isLinked, title = 'Rejected') {
   const row = (/** @type {Refused} */ one) => {
     const name = one.client || one.user;
-    const times = one.count > 1 ? `${number(one.count)} times in ${duration(one.last - one.first)}, last ` : 'Once, ';
+    const times = one.count > 1 ? `${number(one.count)} times in ${duration(Math.max(1000, one.last - one.first))}, last ` : 'Once, ';
     if (one.ended != null) {
       return h('li', {},
         h('span', { class: 'dot off' }),

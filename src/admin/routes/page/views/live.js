@@ -136,7 +136,9 @@ function publishForm() {
     publisher.result = '';
     /** @type {{ subscribed: boolean }} */
     const { subscribed } = await send('POST', 'publish', { topic, text, retain: !!retain });
-    publisher.result = subscribed ? 'Published.' : 'Published. The topic has no subscribers.';
+    publisher.result = [
+      'Published.', retain && !text && 'An empty payload deletes the retained message.', !subscribed && 'The topic has no subscribers.',
+    ].filter(Boolean).join(' ');
   };
   return section('publish', 'Publish a message',
     form(publish,
