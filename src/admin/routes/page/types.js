@@ -197,6 +197,7 @@
  * @property {boolean} time_unknown
  * @property {number} bytes
  * @property {string | null} text
+ * @property {[string, string][]} properties
  * @property {string | null} origin
  * @property {string | null} reason
  * @property {string | null} detail
