@@ -8,14 +8,18 @@ fn subscribed(packet_bytes_max: u32) -> Session {
     let rule = |filter: &str| Rule { filter: filter.into(), retain: false, ..Rule::default() };
     config.inbound.extend(["up/#", "+/a"].map(rule));
     let mut session = Session::new(config);
-    let mut subscribe = resume(&mut session, 0).1;
+    subscribe_all(&mut session);
+    session
+}
+
+fn subscribe_all(session: &mut Session) {
+    let mut subscribe = resume(session, 0).1;
     while let Some(body) = subscribe {
         assert!(session.is_subscribing());
-        answer(&mut session, &body, &[1]);
-        subscribe = written(&mut session).pop().map(|(_, body)| body);
+        answer(session, &body, &[1]);
+        subscribe = written(session).pop().map(|(_, body)| body);
     }
     assert!(!session.is_subscribing());
-    session
 }
 
 fn reading(topic: &str, bytes: usize) -> OutMessage {
@@ -84,4 +88,20 @@ fn a_filter_that_is_rejected_behind_a_try_is_reported_and_retried() {
     }
     assert_eq!(rejected_filters(&outcomes), ["up/#"]);
     assert!(session.retry_at().is_some());
+}
+
+#[test]
+fn only_three_closes_in_a_row_before_the_unsuback_leave_a_connection_without_gaps() {
+    let mut session = subscribed(1_000);
+    let answers = [false, false, true, false, false, false, false, false];
+    let gaps = answers.map(|is_answered| {
+        let (kind, body) = sent_try(&mut session, "up/b").remove(0);
+        if is_answered {
+            receive(&mut session, &[0xb0, 4, body[0], body[1], 0, 0], 0);
+        }
+        lose(&mut session);
+        subscribe_all(&mut session);
+        kind == 0xa2
+    });
+    assert_eq!(gaps, [true, true, true, true, true, true, false, true]);
 }
