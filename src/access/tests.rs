@@ -37,6 +37,23 @@ fn every_question_of_the_table_is_answered_by_the_rule_that_it_names() {
 }
 
 #[test]
+fn a_viewer_gets_only_the_allow_lines_that_name_it_or_its_group() {
+    use crate::roles::{Member, Roles};
+
+    let text = "group screens bob ann\ndeny read doors/# user bob\nallow read $SYS/# user bob\n\
+                allow read plant/# group screens\nallow all valve/# user *\nallow all lamp/# user b*\nallow all gate/#";
+    let mut set = RuleSet::parse("acl", text, true).unwrap();
+    let members = |name| vec![Member::parse(name).unwrap()];
+    set.set_viewers(&Roles { operators: members("ann"), viewers: members("group screens") });
+    let set = Arc::new(set);
+
+    let topics = ["$SYS/a", "plant/a", "valve/a", "lamp/a", "gate/a", "by-default"];
+    let reads = |user| topics.map(|topic| Rights::new(&set, Some(user), "c", None).read(topic).allowed);
+    assert_eq!(reads("bob"), [true, true, false, false, false, false]);
+    assert_eq!(reads("ann"), [true; 6], "an operator is no viewer");
+}
+
+#[test]
 fn a_filter_that_is_granted_in_part_is_said_to_be_checked_message_by_message() {
     let set = Arc::new(RuleSet::parse("acl", "allow read a/# user ann", false).unwrap());
     let text = |topic| {

@@ -10,14 +10,10 @@ use crate::{Decision, Reason, Rights};
 const SEEDS: u64 = 1500;
 const DEVICES: &str = "allow all %u/# user *";
 
-fn is_pump(user: &str) -> bool {
-    user.starts_with("pump-")
-}
-
 /// The line of each shadowed rule, with the line that shadows it. `;` separates the lines of `text`.
 fn found(text: &str) -> Vec<(u32, u32)> {
     let set = RuleSet::parse("acl", &text.replace(';', "\n"), false).unwrap();
-    set.shadowed(false, &is_pump).map(|it| (set.rule(it.at).line, it.by_line)).collect()
+    set.shadowed(false).map(|it| (set.rule(it.at).line, it.by_line)).collect()
 }
 
 #[test]
@@ -38,6 +34,11 @@ fn a_rule_that_comes_too_late_is_found_with_the_line_that_decides() {
         ("allow all plant/# client stolen", "deny everything client stolen"),
         ("allow everything listener local", "deny everything client stolen"),
         ("allow all dev-%c/#", "deny write dev-7/set"),
+        (DEVICES, "deny write firmware/#"),
+        ("allow read a/# user ann", "deny everything user ann"),
+        ("allow everything user ann", "deny all $queue/#"),
+        ("allow all # client panel", "deny write +/commands/# user *"),
+        ("allow everything listener 1883", "deny read,write secret/# user ann"),
     ] {
         assert_eq!(found(&format!("{first};{rest}")), [(2, 1)], "{rest}");
     }
@@ -50,7 +51,6 @@ fn a_rule_that_can_be_meant_is_not_reported() {
         ("allow everything user ann", "deny all #"),
         ("allow everything user ann", "deny all # user *"),
         (DEVICES, "deny write #"),
-        (DEVICES, "allow write cmd/# user ann;deny write cmd/#"),
         (DEVICES, "deny subscribe exactly #"),
         (DEVICES, "deny everything anonymous"),
         (DEVICES, "deny read +/camera/# user ann;allow read # user ann"),
@@ -58,11 +58,6 @@ fn a_rule_that_can_be_meant_is_not_reported() {
         (DEVICES, "deny write pump-3/# user pump-4"),
         ("allow write a/b user ann", "deny write a/#"),
         ("allow write a/b group g", "deny write a/#;group g ann bob"),
-        ("allow read a/# user ann", "deny everything user ann"),
-        ("allow everything user ann", "deny all $queue/#"),
-        ("allow all # client panel", "deny write +/commands/# user *"),
-        (DEVICES, "allow everything user ann;deny write firmware/#"),
-        ("allow everything listener 1883", "deny read,write secret/# user ann"),
         ("allow subscribe #", "deny read,write # user ann"),
         ("allow write,subscribe #", "deny read a/#"),
         ("allow all %u/# group g", "deny write cmd/#;group g ann bob"),
@@ -77,7 +72,7 @@ fn a_rule_that_can_be_meant_is_not_reported() {
 fn passed(rest: &str) -> (Vec<u32>, Vec<u32>, bool) {
     let text = format!("{DEVICES};{rest};group g ann bob").replace(';', "\n");
     let set = RuleSet::parse("acl", &text, false).unwrap();
-    let last = set.shadowed(false, &is_pump).next().expect(rest);
+    let last = set.shadowed(false).next().expect(rest);
     assert_eq!((last.at as usize, last.by_line), (set.len() - 1, 1), "{rest}");
     let deny = last.deny.unwrap();
     (deny.exceptions, deny.overruled, deny.is_movable)
@@ -87,9 +82,7 @@ fn passed(rest: &str) -> (Vec<u32>, Vec<u32>, bool) {
 fn the_exceptions_between_a_late_deny_and_its_allow_are_named() {
     for rest in [
         "allow write +/commands/# user ann;deny write +/commands/#",
-        "allow everything client panel;deny write +/commands/#",
-        "allow everything user ann;deny write pump-4/#",
-        "allow read $queue/orders user worker;deny read +/orders",
+        "allow write pump-4/commands/# client panel;deny write +/commands/#",
     ] {
         assert_eq!(passed(rest), (vec![2], vec![], true), "{rest}");
     }
@@ -101,6 +94,9 @@ fn other_rules_that_the_move_overrules_are_named_apart() {
         "allow write +/commands/# group g;deny write +/commands/#",
         "allow read plant/# group g;deny everything user ann",
         "allow all meters/# anonymous;deny write %u/commands/#",
+        "allow everything client panel;deny write +/commands/#",
+        "allow everything user ann;deny write pump-4/#",
+        "allow read $queue/orders user worker;deny read +/orders",
     ] {
         assert_eq!(passed(rest), (vec![], vec![2], true), "{rest}");
     }
@@ -120,7 +116,7 @@ fn an_allow_for_the_very_clients_of_a_late_deny_is_named_wherever_it_stands() {
         for (line, above) in [(1, [allow, DEVICES]), (2, [DEVICES, allow])] {
             let text = format!("{}\n{deny}\ngroup g ann bob", above.join("\n"));
             let set = RuleSet::parse("acl", &text, false).unwrap();
-            let found = set.shadowed(false, &is_pump).next().expect(allow);
+            let found = set.shadowed(false).next().expect(allow);
             // The deny is told to move above its first cause, which revokes that rule anyway.
             let named = (found.by_line != line).then(|| OwnRight { line, text: allow.into() });
             assert_eq!(found.deny.unwrap().own_rights, Vec::from_iter(named), "{text}");
@@ -146,7 +142,7 @@ fn a_deny_that_limits_tokens_or_the_default_is_not_reported() {
     let text = format!("{DEVICES}\ndeny write +/firmware/#");
     for (default_allow, has_token_rules, count) in [(false, false, 1), (true, false, 0), (false, true, 0)] {
         let set = RuleSet::parse("acl", &text, default_allow).unwrap();
-        assert_eq!(set.shadowed(has_token_rules, &is_pump).count(), count);
+        assert_eq!(set.shadowed(has_token_rules).count(), count);
     }
 }
 
@@ -218,7 +214,7 @@ impl Drawn {
     }
 
     fn found(&self) -> Vec<Shadowed> {
-        self.parse(&self.lines()).shadowed(self.token.is_some(), &|user| user == "b").collect()
+        self.parse(&self.lines()).shadowed(self.token.is_some()).collect()
     }
 
     /// What the broker answers with these lines, to each of a fixed list of requests.
@@ -278,13 +274,21 @@ fn deleting_a_rule_without_effect_changes_no_decision() {
     assert!(deleted > 500, "{deleted}");
 }
 
-/// Whether `allow` names one user or client, and `deny` names nobody. Told from the text alone.
+/// Whether `allow` names one user or client, and `deny` names nobody, and has the same topic and all actions. Told
+/// from the text alone.
 fn is_plain_exception(allow: &str, deny: &str) -> bool {
     let names_one = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
         words.windows(2).any(|pair| matches!(pair[0], "user" | "client") && !pair[1].contains('*'))
     };
-    names_one(allow) && !names_one(deny)
+    let [allowed, denied] =
+        [allow, deny].map(|line| line.split_whitespace().skip(1).take(2).collect::<Vec<_>>());
+    let has_all_requests = allowed.get(1) == denied.get(1) && [allowed[0], "all"].contains(&denied[0]);
+    names_one(allow)
+        && !names_one(deny)
+        && has_all_requests
+        && !deny.contains("everything")
+        && !deny.contains("group")
 }
 
 #[test]
@@ -325,7 +329,7 @@ fn an_allow_that_is_moved_as_advised_is_no_longer_reported() {
         let acl = Drawn::new(seed);
         for found in acl.found().into_iter().filter(|found| found.deny.is_none()) {
             let set = acl.parse(&acl.moved(&[found.at + 1], found.by_line));
-            let is_reported = set.shadowed(false, &is_pump).any(|it| it.at + 1 == found.by_line);
+            let is_reported = set.shadowed(false).any(|it| it.at + 1 == found.by_line);
             assert!(!is_reported, "seed {seed}: {found:?} in {:#?}", acl.lines);
             moves += 1;
         }
