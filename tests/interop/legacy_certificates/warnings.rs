@@ -45,7 +45,7 @@ fn check_names_each_entry_that_signs_only_here() {
 #[test]
 fn check_names_each_entry_that_signs_no_login() {
     let files = Files::new();
-    for Case { label, trusted, .. } in cases::of_outsiders() {
+    for Case { label, trusted, .. } in [cases::of_outsiders(), cases::of_expired_cas()].concat() {
         files.write("ca.crt", "CERTIFICATE", &trusted);
         let said = files.warnings(&listener("client_ca_file = 'ca.crt'"));
         assert!(said.contains("signs no login") && !said.contains(SIGNS_HERE), "{label}: {said}");

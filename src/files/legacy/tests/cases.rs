@@ -247,13 +247,34 @@ pub fn of_signers() -> Vec<Case> {
         case("a cross-signed root", &pump.by(&ca), &[&ca, &root.by(&request("elder").self_signed())]),
         case("an intermediate alone", &pump.by(&issuing), &[&issuing]).fails("NoRoot"),
         alone("a root without a mark", request("root").with(KEY_ID)).fails("NoCa"),
-        alone("an expired root", root.during(PAST)).fails("Dates"),
         alone("a root for servers", root.with(FOR_SERVERS)).fails("Purpose"),
-        below("an expired intermediate", middle.during(PAST)).fails("Dates"),
         below("an unknown critical extension", middle.with_critical(UNKNOWN)).fails("Extension"),
         above("below an expired root", root.during(PAST)).fails("Above"),
         above("below a root for other names", root.with(OTHER_NAMES)).fails("Above"),
         above("below a root that allows no intermediate", last_root).fails("Above"),
+    ]
+}
+
+/// Devices of version 3, and a CA file with one CA that has expired.
+pub fn of_expired_cas() -> Vec<Case> {
+    let root = request("root").with(CA);
+    let ca = root.self_signed();
+    let old_root = root.during(PAST).self_signed();
+    let former = request("former").with(CA).during(PAST).by(&ca);
+    let present = request("present").with(CA).by(&ca);
+    let pump = request("pump").with(NO_CA);
+    let listed = pump.self_signed();
+    let expired = "SignerHasExpired";
+    vec![
+        case("an expired root", &pump.by(&old_root), &[&old_root]).fails(expired),
+        case("a sent CA below an expired root", &pump.by(&present), &[&old_root])
+            .sending(&present)
+            .fails(expired),
+        case("an expired intermediate", &pump.by(&former), &[&ca, &former]).fails(expired),
+        case("sent and listed", &pump.by(&former), &[&ca, &former]).sending(&former).fails(expired),
+        case("a valid intermediate beside it", &pump.by(&present), &[&ca, &former, &present]),
+        case("the root above it", &pump.by(&ca), &[&ca, &former]),
+        case("a listed device beside it", &listed, &[&ca, &former, &listed]),
     ]
 }
 
