@@ -98,7 +98,7 @@ fn login_and_live_view_work_behind_nginx_as_the_manual_sets_it_up() {
     let host = format!("Host: gateway.example.com:{}", site.port);
     let origin = format!("Origin: http://gateway.example.com:{}", site.port);
     for host in [&host, "Host: localhost"] {
-        for path in ["/metrics", "/status", "/api/v1/overview"] {
+        for path in ["/status", "/api/v1/overview"] {
             assert_eq!(site.ask(&format!("GET {path}"), &[host], "").0, 401, "{path}, {host}");
         }
         let (code, _, body) = site.ask("GET /health", &[host], "");

@@ -99,40 +99,50 @@ impl Site {
 pub(crate) const OURS: &str = "X-Tidegate: 1";
 
 #[test]
-fn a_request_with_a_sign_of_a_proxy_gets_only_the_status_code_of_the_probes() {
-    let site = Site::start("# defaults\n");
-    for sign in
-        ["X-Forwarded-For: 192.0.2.7", "Forwarded: for=192.0.2.7", "Via: 1.1 proxy", "Host: 192.0.2.1"]
-    {
-        for path in ["/metrics", "/status", "/api/v1/overview"] {
-            assert_eq!(site.ask(&format!("GET {path}"), &[sign], "").0, 401, "{path}, {sign}");
+fn without_a_login_a_loopback_peer_learns_no_name_whether_or_not_it_is_a_proxy() {
+    let bridge =
+        format!("url = 'mqtt://127.0.0.1:{}'\nclient_id = 'gw'\nout = [{{ filter = '#' }}]", free_port());
+    let site = Site::start(&format!("[[queue_def]]\nname = 'door-codes'\n[[bridge]]\nname = 'dc'\n{bridge}"));
+    let _pump = Login::persistent(Version::V5, "pump-of-mrs-miller").open(site.gateway.address()).unwrap();
+    let session = site.log_in();
+    for head in ["Accept: */*", "X-Forwarded-For: 192.0.2.7", "Host: site-7"] {
+        for path in ["/status", "/api/v1/overview", "/api"] {
+            let (code, _, body) = site.ask(&format!("GET {path}"), &[head], "");
+            assert!(
+                code == 401 && body.contains("admin.viewers") && body.contains("socket"),
+                "{path}: {body}"
+            );
         }
         for path in ["/health", "/health/live", "/health/ready"] {
-            let (code, _, body) = site.ask(&format!("GET {path}"), &[sign], "");
-            assert_eq!((code, body.as_str()), (200, ""), "{path}, {sign}");
+            let (code, _, body) = site.ask(&format!("GET {path}"), &[head], "");
+            assert_eq!((code, body.as_str()), (200, ""), "{path}, {head}");
         }
+
+        let (code, _, metrics) = site.ask("GET /metrics", &[head], "");
+        assert!(code == 200 && metrics.contains("tidegate_link_up{link=\"dc\"} 0"), "{metrics}");
+        assert!(
+            ["door-codes", "miller", "127.0.0.1"].iter().all(|name| !metrics.contains(name)),
+            "{metrics}"
+        );
     }
 
-    let mut bare_nginx = site.connect();
-    write!(bare_nginx, "GET /status HTTP/1.0\r\nHost: 127.0.0.1:{}\r\n\r\n", site.port).unwrap();
-    let mut answer = String::new();
-    bare_nginx.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.0 401"), "{answer}");
+    for path in ["/metrics", "/status"] {
+        assert!(site.ask(&format!("GET {path}"), &[&session], "").2.contains("door-codes"), "{path}");
+        assert!(site.gateway.get(path).1.contains("door-codes"), "the socket needs no login");
+    }
 }
 
 #[test]
-fn with_public_names_on_a_loopback_address_no_request_is_local() {
-    let site = Site::start("admin.names = ['gateway.example.com']\n");
-    assert_eq!(["/status", "/health"].map(|path| site.ask(&format!("GET {path}"), &[], "").0), [401, 200]);
-    assert_eq!(site.gateway.get("/status").0, 200, "the socket needs no login");
-}
-
-#[test]
-fn whoever_asked_for_health_and_metrics_goes_on_getting_them_and_names_need_a_session() {
+fn the_cookie_of_another_program_voids_no_login() {
     let site = Site::start("# defaults\n");
-    for path in
-        ["/health", "/health/ready", "/metrics", "/status", "/api/v1/overview", "/api", "/", "/app.js"]
-    {
+    let cookies = site.log_in().replace("Cookie:", "Cookie: room=Küche;");
+    assert_eq!(site.ask("GET /api/v1/clients", &[&cookies], "").0, 200);
+}
+
+#[test]
+fn the_files_of_the_page_are_open_and_its_data_needs_a_session() {
+    let site = Site::start("# defaults\n");
+    for path in ["/", "/app.js"] {
         assert_eq!(site.ask(&format!("GET {path}"), &[], "").0, 200, "{path}");
     }
     for path in ["clients", "clients/x", "refused", "queues", "queues/x", "queues/x/messages", "live"] {

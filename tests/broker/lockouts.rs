@@ -42,7 +42,11 @@ fn a_viewer_is_no_client_until_the_line_that_why_gives_names_it() {
     reload(&gateway);
     let mut bob = login("bob").open(gateway.address()).unwrap();
 
-    fs::write(&acl, "allow all # user *\n").unwrap();
+    fs::write(&acl, format!("{LINE}\nallow all # user *\n")).unwrap();
+    reload(&gateway);
+    assert_eq!(bob.publish(&Message::new("valve/set", "open", 1)).unwrap(), NOT_AUTHORIZED);
+
+    fs::write(&acl, "deny read doors/# user bob\nallow all # user *\n").unwrap();
     reload(&gateway);
     assert_eq!(bob.closed_because().unwrap(), Some(NOT_AUTHORIZED));
 }
@@ -111,7 +115,7 @@ fn a_damaged_password_file_of_the_web_ui_brings_no_deleted_user_back() {
     let place =
         Place::new().users_stored_with(&["ann", "pump"], &[]).config("[admin]\noperators = ['ann']\n");
     let (options, folder) = place.options();
-    let mut site = Site::start_in(options.expect_error("was not reloaded"), folder, None);
+    let mut site = Site::start_in(options.expect_error("reload_failed"), folder, None);
     let ann = site.log_in_with(&json!({ "user": "ann", "password": "ann" }));
     assert_eq!(site.ask("DELETE /api/v1/users/pump", &[&ann, OURS], "").0, 200);
 
@@ -129,7 +133,15 @@ fn a_damaged_password_file_of_the_web_ui_brings_no_deleted_user_back() {
         assert!(!gets_in(&site.gateway, &login("pump")));
     }
 
+    for text in &damaged {
+        site.gateway.kill();
+        fs::write(&file, text).unwrap();
+        site.gateway.restart();
+        assert_eq!(["ann", "pump"].map(|user| gets_in(&site.gateway, &login(user))), [true, false]);
+    }
+
     site.gateway.stop();
+    fs::remove_file(site.gateway.folder().join("data/last-good")).unwrap();
     for text in &damaged {
         fs::write(&file, text).unwrap();
         let refused = site.gateway.second_process();

@@ -15,6 +15,7 @@ mod full_disk;
 mod hostile;
 mod large_batches;
 mod large_steps;
+mod last_good;
 mod lockouts;
 mod overflow;
 mod packets;

@@ -89,8 +89,8 @@ fn a_deny_that_a_user_gets_past_is_refused_until_it_is_moved() {
     assert!(refusal_of(&gateway, &[DEVICES, DENY]).contains(ERROR));
     assert_eq!(may_publish(&gateway), [true, true]);
     gateway.stop();
-    for refused in [gateway.run(&["check"]), gateway.second_process()] {
-        assert!(refused.status.code() == Some(2) && refused.output.contains(ERROR), "{}", refused.output);
+    for (refused, code) in [(gateway.run(&["check"]), 2), (gateway.second_process(), 1)] {
+        assert!(refused.status.code() == Some(code) && refused.output.contains(ERROR), "{}", refused.output);
     }
 
     std::fs::write(gateway.folder().join("acl"), [DENY, DEVICES].concat()).unwrap();
@@ -99,15 +99,18 @@ fn a_deny_that_a_user_gets_past_is_refused_until_it_is_moved() {
 }
 
 #[test]
-fn a_late_deny_that_nobody_gets_past_is_only_a_warning() {
+fn a_late_deny_is_refused_before_its_user_exists() {
     let gateway = with_devices(&["ann"]);
-    std::fs::write(gateway.folder().join("acl"), [DEVICES, "deny everything user gone\n"].concat()).unwrap();
-    let done = gateway.run(&["reload"]);
-    assert!(
-        done.status.success() && done.output.contains("acl:2: this deny has no effect"),
-        "{}",
-        done.output
-    );
+    for deny in ["deny everything user gone\n", "deny write firmware/#\n", "deny subscribe exactly #\n"] {
+        let error = refusal_of(&gateway, &[DEVICES, deny]);
+        assert!(
+            error.contains("acl:2: this deny has no effect") && error.contains("above line 1"),
+            "{error}"
+        );
+
+        std::fs::write(gateway.folder().join("acl"), [deny, DEVICES].concat()).unwrap();
+        reload(&gateway);
+    }
 }
 
 #[test]
@@ -123,17 +126,20 @@ fn a_late_deny_that_is_moved_as_advised_keeps_its_exception() {
 }
 
 #[test]
-fn a_late_deny_offers_both_places_for_the_rights_of_its_own_user() {
+fn a_late_lockout_is_told_to_move_up_or_to_spare_the_lines_of_its_user() {
     const RIGHT: &str = "allow write +/commands/# user ann\n";
     const DENY: &str = "deny everything user ann\n";
     let gateway = with_devices(&["ann"]);
     let error = refusal_of(&gateway, &[DEVICES, RIGHT, DENY]);
-    for part in ["acl:3: ", "keep the rights of line 2", RIGHT.trim(), "below the deny", "keep it above"] {
+    for part in
+        ["acl:3: ", "move it above line 1", "write `deny all # user ann` instead", "line 2 must stay above"]
+    {
         assert!(error.contains(part), "{part}: {error}");
     }
-    assert!(!error.contains("must"), "{error}");
 
-    for (lines, may_command) in [([DENY, DEVICES, RIGHT], false), ([RIGHT, DENY, DEVICES], true)] {
+    for (lines, may_command) in
+        [([DENY, DEVICES, RIGHT], false), ([RIGHT, "deny all # user ann\n", DEVICES], true)]
+    {
         std::fs::write(gateway.folder().join("acl"), lines.concat()).unwrap();
         assert!(!gateway.run(&["reload"]).output.contains("this deny"));
         let found = ["pump/commands/valve", "ann/level"].map(|topic| publishes(&gateway, "ann", topic));
@@ -188,7 +194,7 @@ fn a_limit_that_the_system_has_lowered_is_no_change_of_the_configuration() {
 }
 
 #[test]
-fn whatever_is_wrong_the_answer_says_that_nothing_has_changed() {
+fn a_reload_that_applies_no_file_says_that_nothing_has_changed() {
     let (options, folder) = Place::new().users_stored_with(&["ann"], &[]).options();
     let gateway = options.expect_error("was not reloaded").start_in(folder);
     for (name, text) in [("passwords", "ann:plain\n"), ("tidegate.toml", "[limits]\nreceive_max = 0\n")] {
@@ -225,6 +231,8 @@ fn a_user_whose_line_is_invalid_keeps_its_session() {
     let path = gateway.folder().join("passwords");
     std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace("old:", "old:damaged")).unwrap();
     gateway.kill();
+    // With a copy, the start would not apply this file.
+    std::fs::remove_file(gateway.folder().join("data/last-good")).unwrap();
     gateway.restart();
     Login::fresh(Version::V5, "other").user("new", "new").open(gateway.address()).unwrap();
     assert!(login("new").clean(true).open(gateway.address()).is_err());

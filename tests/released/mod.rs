@@ -12,6 +12,7 @@ mod commands;
 mod exclusions;
 mod image;
 mod keys;
+mod last_good;
 mod older_gateway;
 mod state;
 mod stomp_subscriptions;

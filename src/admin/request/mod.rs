@@ -27,7 +27,7 @@ use crate::report::overview::Overview;
 use clients::{ClientEnvelope, ClientRequest};
 use messages::MessageRequest;
 use queues::{QueueRequest, QueueResponse, QueueSelection, SelectedQueues};
-use reload::ReloadReport;
+use reload::{ReloadReport, ReloadScope};
 
 /// The longest pause that the broker thread makes between two snapshots, to leave time for its clients.
 pub const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -60,8 +60,8 @@ pub enum Request {
     Operators(oneshot::Sender<Operators>),
     /// Returns how the owner of this client's session has logged in. `None`: it has no session.
     Identity(String, oneshot::Sender<Option<Identity>>),
-    /// Reloads the configuration. On an error the old one stays in force.
-    Reload(Reply<ReloadReport>),
+    /// Reads files again. One that is refused stays as it was, and the error says which were applied.
+    Reload(ReloadScope, Reply<ReloadReport>),
 }
 
 /// A request for a snapshot.
@@ -188,7 +188,7 @@ impl Request {
             Self::Client(..) | Self::Identity(..) => Kind::Client,
             Self::Message(_) => Kind::Message,
             Self::Login(..) | Self::Operators(_) => Kind::Login,
-            Self::Reload(_) => Kind::Reload,
+            Self::Reload(..) => Kind::Reload,
         }
     }
 }
@@ -272,7 +272,12 @@ impl Requester {
 
     /// Reloads the configuration, as `tidegate reload` does.
     pub(crate) async fn reload(&self) -> Result<ReloadReport, RequestError> {
-        self.call(Request::Reload).await?
+        self.call(|reply| Request::Reload(ReloadScope::All, reply)).await?
+    }
+
+    /// Applies the password files, and no other file.
+    pub(crate) async fn reload_users(&self) -> Result<(), RequestError> {
+        self.call(|reply| Request::Reload(ReloadScope::Users, reply)).await?.map(drop)
     }
 }
 

@@ -1,6 +1,18 @@
-//! The result of reloading the configuration.
+//! The scope and the result of a reload.
 
 use serde::{Deserialize, Serialize};
+
+/// The last line of the error of a reload that has applied no file.
+pub const NOTHING_APPLIED: &str = "nothing has changed: the previous configuration stays in effect";
+
+/// Which files a reload applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReloadScope {
+    /// The configuration, the password files, the ACL, keys and certificates.
+    All,
+    /// Only the password files, for the change of a user. Somebody may still be editing another file.
+    Users,
+}
 
 /// What is in force after a reload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -285,7 +285,10 @@ impl<'a> Access<'a, '_> {
             }
         }
         let Some(line) = chosen else { return };
-        let Some((name, text)) = self.paths.read(line, self.report) else { return };
+        let Some((name, text)) = self.paths.read(line, |files, path| files.read_passwords(path), self.report)
+        else {
+            return;
+        };
         let converted = passwords::convert(&name, &text, self.report);
         // An Argon2 hash names the memory that checking it needs, which can exceed the default limit.
         if converted.memory > HASH_MEMORY_BYTES_DEFAULT {

@@ -1,8 +1,8 @@
 //! The files of a mosquitto.conf as this process has last read them.
 //!
 //! A gateway that has given up root may be unable to read its configuration again. A reload must still lock
-//! out a deleted user, as in Mosquitto, so it uses these texts. Password and ACL files are never kept: their
-//! old text would hide that a change was not applied.
+//! out a deleted user, as in Mosquitto, so it uses these texts. Password and ACL files are not kept here: their
+//! old text would hide that a change was not applied. One that is refused gets its last good text, as any file.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use tidegate_files::rights::remedy;
+use tidegate_settings::last_good::{AccessTexts, FileText, Texts, file_text, files_in, text_of};
 
 use super::Files;
 use super::command::Disk;
@@ -24,7 +25,13 @@ pub(crate) struct ConfTexts(Mutex<BTreeMap<PathBuf, String>>);
 /// The files of this machine for one load, with [`ConfTexts`] in place of those that are closed.
 pub(super) struct Reader<'a> {
     texts: &'a ConfTexts,
+    /// The last good texts that are read in place of their files.
+    stand_ins: &'a Texts,
     closed: RefCell<Vec<PathBuf>>,
+    /// The files of the configuration that were read.
+    config: RefCell<Vec<FileText>>,
+    /// The password and ACL files that were read.
+    access: RefCell<AccessTexts>,
 }
 
 impl ConfTexts {
@@ -38,8 +45,14 @@ impl ConfTexts {
         self.lock().keys().filter(is_closed).map(|path| closed_warning(path)).collect()
     }
 
-    pub(super) fn reader(&self) -> Reader<'_> {
-        Reader { texts: self, closed: RefCell::default() }
+    pub(super) fn reader<'a>(&'a self, stand_ins: &'a Texts) -> Reader<'a> {
+        Reader {
+            texts: self,
+            stand_ins,
+            closed: RefCell::default(),
+            config: RefCell::default(),
+            access: RefCell::default(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PathBuf, String>> {
@@ -52,15 +65,14 @@ impl Reader<'_> {
     pub(super) fn warnings(&self) -> Vec<String> {
         self.closed.borrow().iter().map(|path| closed_warning(path)).collect()
     }
-}
 
-fn closed_warning(path: &Path) -> String {
-    let remedy = remedy(path, false);
-    format!("{} cannot be read again at a reload, so changes in it need a restart: {remedy}", path.display())
-}
+    /// The texts that were read: of the configuration, and of the password and ACL files.
+    pub(super) fn take_texts(&self) -> (Vec<FileText>, AccessTexts) {
+        (self.config.take(), self.access.take())
+    }
 
-impl Files for Reader<'_> {
-    fn read_conf(&self, path: &Path) -> Result<String, ReadError> {
+    /// The text of a file of the configuration, or else its former text if it is closed.
+    fn read_or_recall(&self, path: &Path) -> Result<String, ReadError> {
         match Disk.read(path) {
             Ok(text) => {
                 self.texts.lock().insert(path.to_owned(), text.clone());
@@ -73,8 +85,46 @@ impl Files for Reader<'_> {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Gets the text of `path` from the `stand_ins` or else from `read`, and adds it to the `record`.
+fn recorded(
+    path: &Path,
+    stand_ins: &[FileText],
+    record: &mut Vec<FileText>,
+    read: impl FnOnce() -> Result<String, ReadError>,
+) -> Result<String, ReadError> {
+    let text = match text_of(stand_ins, path) {
+        Some(text) => text.to_owned(),
+        None => read()?,
+    };
+    record.push(file_text(path, &text));
+    Ok(text)
+}
+
+fn closed_warning(path: &Path) -> String {
+    let remedy = remedy(path, false);
+    format!("{} cannot be read again at a reload, so changes in it need a restart: {remedy}", path.display())
+}
+
+impl Files for Reader<'_> {
+    fn read_conf(&self, path: &Path) -> Result<String, ReadError> {
+        recorded(path, &self.stand_ins.config, &mut self.config.borrow_mut(), || self.read_or_recall(path))
+    }
+
+    fn read_passwords(&self, path: &Path) -> Result<String, ReadError> {
+        let record = &mut self.access.borrow_mut().passwords;
+        recorded(path, &self.stand_ins.access.passwords, record, || Disk.read(path))
+    }
+
+    fn read_acl(&self, path: &Path) -> Result<String, ReadError> {
+        recorded(path, &self.stand_ins.access.acl, &mut self.access.borrow_mut().acl, || Disk.read(path))
+    }
 
     fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, ReadError> {
+        if !self.stand_ins.config.is_empty() {
+            return Ok(files_in(&self.stand_ins.config, folder));
+        }
         match Disk.list(folder) {
             Ok(files) => {
                 let mut texts = self.texts.lock();

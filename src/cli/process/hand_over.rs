@@ -13,6 +13,7 @@ use std::path::Path;
 use rustix::fs::{Dir, Mode, OFlags, fchmod, fchown, openat};
 use tidegate_files::links::{self, LinkError};
 use tidegate_settings::Settings;
+use tidegate_settings::last_good::copy::COPY_NAME;
 
 use crate::setup::service::Account;
 
@@ -59,7 +60,8 @@ fn data_folder(settings: &Settings, account: &Account) -> Result<(), LinkError> 
         return Ok(());
     }
     let own = [&settings.store_path, &settings.access.web_ui_password_file, &settings.admin.socket];
-    let names: Vec<&OsStr> = own.iter().filter_map(|path| path.file_name()).collect();
+    let mut names: Vec<&OsStr> = own.iter().filter_map(|path| path.file_name()).collect();
+    names.push(COPY_NAME.as_ref());
     let has_other_files = give_files(&folder, &names, account)?;
     if !has_other_files || settings.data_dir.ends_with(OWN_FOLDER) {
         give(&folder, account)?;

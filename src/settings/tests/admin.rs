@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tidegate_access::password::{SALT_BYTES, Stored};
 use tidegate_access::policy::Access;
-use tidegate_access::roles::Operators;
 
 use super::Case;
+use crate::last_good::Texts;
 
 const PLAIN: &str = "plain_remote = 'yes, passwords cross this network in plain text'\n";
 const TLS: &str = "[[listener]]\nurl = 'mqtts://127.0.0.1'\ncert_file = 's.pem'\nkey_file = 's.key'\n";
@@ -67,14 +67,14 @@ fn a_password_file_in_which_nobody_ever_was_is_not_lost_though_the_page_has_user
     let case = case.set(&format!("access.password_file={users}")).set(&format!("store.data_dir={data}"));
     let case = case.file("users", "\n").file("data/passwords", &format!("ann:{hash}\n"));
     let settings = case.settings();
-    let in_force = |access: Access| Operators { users: access.policy.users, ..Operators::default() };
-    let old = in_force(settings.read_access().unwrap());
-    assert!(old.users.as_ref().is_some_and(|users| users.len() == 1));
-    let old = in_force(settings.read_access_again(&old).unwrap());
+    let in_force = |access: Access| Texts { access: access.texts, ..Texts::default() };
+    let access = settings.read_access().unwrap();
+    assert!(access.policy.users.as_ref().is_some_and(|users| users.len() == 1));
+    let old = in_force(settings.read_access_after(&in_force(access)).unwrap());
     // Once somebody was in it, an empty one is lost.
     let case = case.file("users", &format!("bob:{hash}\n"));
-    let old = in_force(settings.read_access_again(&old).unwrap());
+    let old = in_force(settings.read_access_after(&old).unwrap());
     let _until_the_end = case.file("users", "\n");
-    let said = settings.read_access_again(&old).unwrap_err().to_string();
+    let said = settings.read_access_after(&old).unwrap_err().to_string();
     assert!(said.contains("/users: is empty: "), "{said}");
 }

@@ -2,6 +2,7 @@
 //!
 //! No other test sees that: a kill keeps the page cache, and a simulated power cut replaces the real file.
 
+mod last_good;
 mod trace;
 
 use std::path::{Path, PathBuf};

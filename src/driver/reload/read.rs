@@ -1,0 +1,118 @@
+//! What a reload reads and checks, on another thread. Nothing here changes the gateway.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+
+use tidegate_access::RuleSet;
+use tidegate_access::policy::{Access, ListenerAccess};
+use tidegate_admin::request::reload::ReloadScope;
+use tidegate_model::expected::ExpectedDevice;
+use tidegate_settings::last_good::{Accepted, Loader, Texts};
+use tidegate_settings::{KeyHashes, Listener, Loaded, Settings, SettingsError, unknown_listener};
+
+use super::Reload;
+
+/// The gateway that is reloaded.
+pub(super) struct Running {
+    pub reload: Reload,
+    /// What the process was started with. Its listeners are the open ones.
+    pub started_with: Arc<Settings>,
+    /// The ACL in force.
+    pub rules: Option<Arc<RuleSet>>,
+}
+
+/// The files that a reload puts into force.
+pub(super) struct Reread {
+    pub accepted: Accepted,
+    pub expected: Vec<ExpectedDevice>,
+    /// The sections that have changed since the start, and are read only then.
+    pub needs_restart: Vec<String>,
+    /// The changed keys of those sections.
+    pub needs_restart_keys: Vec<String>,
+    /// Whether a start would refuse the files too. It would not if they only fit no open listener.
+    pub has_mistake: bool,
+}
+
+impl Running {
+    /// # Errors
+    /// If not even the texts in force load any more.
+    pub(super) fn read(&self, scope: ReloadScope) -> Result<Reread, SettingsError> {
+        let Reload { load, in_force, .. } = &self.reload;
+        let first_misfit = OnceCell::new();
+        let check = |loaded: &Loaded, access: &mut Access| {
+            self.fit_to_listeners(&loaded.settings, access).inspect_err(|misfit| {
+                first_misfit.get_or_init(|| (misfit.clone(), self.needs_restart(&loaded.settings)));
+            })
+        };
+        let loader = Loader { load: &**load, check: &check };
+        let mut accepted = match scope {
+            ReloadScope::All => loader.accept(load(&Texts::default()).and_then(within_budget), in_force)?,
+            ReloadScope::Users => loader.accept_users(in_force)?,
+        };
+
+        let Accepted { loaded, access, refusal, .. } = &mut accepted;
+        if scope == ReloadScope::All {
+            loaded.warnings.extend((self.reload.warnings)(&loaded.settings, access));
+        }
+        let misfit = first_misfit.into_inner().filter(|(misfit, _)| Some(misfit) == refusal.as_ref());
+        let has_mistake = refusal.is_some() && misfit.is_none();
+        let needs_restart =
+            misfit.map_or_else(|| self.needs_restart(&loaded.settings), |(_, sections)| sections);
+        let mut needs_restart_keys = self.reload.keys_at_start.changed_in(&KeyHashes::of(loaded));
+        needs_restart_keys.retain(|key| Reload::is_restart_key(key, &needs_restart));
+        let expected = loaded.settings.expected_devices(access);
+        Ok(Reread { accepted, expected, needs_restart, needs_restart_keys, has_mistake })
+    }
+
+    fn needs_restart(&self, new: &Settings) -> Vec<String> {
+        Reload::needs_restart(&self.started_with, new)
+    }
+
+    /// Gives `access` the open listeners, which change only at a restart.
+    fn fit_to_listeners(&self, new: &Settings, access: &mut Access) -> Result<(), SettingsError> {
+        let mut acls = self.rules.iter().chain(&access.rules.rules);
+        if acls.any(|acl| acl.is_converted_for_listeners()) && self.strands_a_listener(new) {
+            let what = "the listeners that the ACL depends on have changed; restart the gateway";
+            return Err(SettingsError::whole(what));
+        }
+
+        access.listeners = self.listeners(new);
+        if self.started_with.has_unlisted_users() {
+            access.rules.lists_all_users = false;
+        }
+        if let Some((place, name)) = unknown_listener(&access.rules, &access.listeners) {
+            let what = format!("{place}: no open listener has the name \"{name}\" yet; restart the gateway");
+            return Err(SettingsError::whole(what));
+        }
+        Ok(())
+    }
+
+    /// Whether an open listener is gone from the configuration, or has another name there. If the ACL of a
+    /// mosquitto.conf differs between listeners, such a listener would get the rules of others, or none.
+    fn strands_a_listener(&self, new: &Settings) -> bool {
+        let open = &self.started_with.listeners;
+        let stays = |old: &Listener| {
+            new.listeners.iter().any(|it| it.endpoint == old.endpoint && it.name == old.name)
+        };
+        !open.iter().all(stays)
+    }
+
+    /// The access settings of each open listener under `new`. A listener keeps its name, because its clients'
+    /// sessions refer to it.
+    fn listeners(&self, new: &Settings) -> Vec<ListenerAccess> {
+        let open = self.started_with.listeners.iter();
+        open.map(|open| {
+            let same = new.listeners.iter().find(|listener| listener.endpoint == open.endpoint);
+            ListenerAccess { name: open.access().name, ..same.unwrap_or(open).access() }
+        })
+        .collect()
+    }
+}
+
+/// Refuses a configuration whose memory sum exceeds its budget.
+fn within_budget(loaded: Loaded) -> Result<Loaded, SettingsError> {
+    match loaded.over_budget {
+        Some(error) => Err(error),
+        None => Ok(loaded),
+    }
+}
