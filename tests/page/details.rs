@@ -174,7 +174,7 @@ fn a_click_selects_exactly_a_command_with_its_name_as_text() {
     *site.shown.lock().unwrap() = Overview::new(&Status::default(), &facts, &mut Watch::default());
 
     let mut browser = Browser::start(program);
-    browser.open(&format!("http://{}/", site.address));
+    site.log_in(&mut browser);
     shows(&mut browser, "A restart of tidegate does not help.");
     let copied = browser.value(
         "[...document.querySelectorAll('main code')].map((code) => {

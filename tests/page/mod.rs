@@ -32,7 +32,9 @@ use tidegate_admin::{AdminOptions, Overview};
 use tokio::sync::watch;
 
 use crate::broker::access::Place;
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
+use crate::harness::{
+    Gateway, GatewayOptions, Login, Message, PATIENCE, Version, admin, eventually, free_port,
+};
 use crate::interop::tools::chromium;
 
 const DEFAULTS: &str = "# defaults\n";
@@ -43,7 +45,7 @@ struct Site {
     shown: Arc<Mutex<Overview>>,
     stop: watch::Sender<bool>,
     thread: Option<std::thread::JoinHandle<()>>,
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
 }
 
 impl Site {
@@ -56,7 +58,17 @@ impl Site {
         let shown = Arc::new(Mutex::new(Overview::default()));
         let answers = Arc::clone(&shown);
         let thread = std::thread::spawn(move || serve(options, stopping, answers));
-        Self { address, shown, stop, thread: Some(thread), _folder: folder }
+        Self { address, shown, stop, thread: Some(thread), folder }
+    }
+
+    fn log_in(&self, browser: &mut Browser) {
+        let (_, opened) = eventually("a key", PATIENCE, || {
+            let socket = self.folder.path().join("admin.sock");
+            admin::send(&socket, "POST /api/v1/open", "").map_err(|error| error.to_string())
+        });
+        let opened: serde_json::Value = serde_json::from_str(&opened).unwrap();
+        browser.open(&format!("http://{}/#key={}", self.address, opened["key"].as_str().unwrap()));
+        browser.until("document.querySelector('.view') !== null");
     }
 
     fn end(&mut self) {
@@ -196,6 +208,7 @@ fn the_page_shows_each_state_on_a_phone_and_on_a_desk_and_takes_names_for_text()
     let Some(program) = chromium() else { return };
     let mut site = Site::start();
     let mut browser = Browser::start(program);
+    site.log_in(&mut browser);
     for state in states::ALL {
         let overview = states::overview(state);
         *site.shown.lock().unwrap() = overview.clone();

@@ -7,7 +7,7 @@ use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
 use crate::page::states::HOSTILE;
-use crate::page::{click, open_with_key, show, shows, submit};
+use crate::page::{click, go, open_with_key, show, shows, sign_in, submit, text};
 
 /// A gateway with users, each of whom has its name as its password, and its page's port.
 fn gateway() -> (Gateway, u16) {
@@ -117,4 +117,41 @@ fn a_change_of_a_shared_user_says_how_many_devices_it_locks_out_and_asks_first()
     shows(&mut browser, "The new password of pump-3");
     browser.value("location.hash = '#devices?user=pump-3&connected=true'");
     shows(&mut browser, "No client matches.");
+}
+
+#[test]
+fn a_new_user_leaves_an_edited_acl_unapplied_and_the_page_says_that_the_file_differs() {
+    const DIFFERS: &str = "The ACL file differs from the one in force.";
+    let Some(program) = chromium() else { return };
+    let (gateway, port) = gateway();
+    let mut pump =
+        Login::fresh(Version::V5, "pump-3").user("pump-3", "pump-3").open(gateway.address()).unwrap();
+    let mut may_publish = || pump.publish(&Message::new("plant/pump/3", "42", 1)).unwrap() < 0x80;
+    let mut browser = Browser::start(program);
+    browser.open(&format!("http://127.0.0.1:{port}/"));
+    sign_in(&mut browser, "ann");
+    go(&mut browser, "access");
+    shows(&mut browser, "Add a user");
+    assert!(!text(&mut browser).contains(DIFFERS));
+
+    std::fs::write(gateway.folder().join("acl"), "allow all # user ann\n").unwrap();
+    submit(
+        &mut browser,
+        "document.querySelector('.password form')",
+        &[("name", "valve"), ("password", "valve")],
+    );
+    shows(&mut browser, "The password of valve is set");
+    Login::fresh(Version::V5, "valve").user("valve", "valve").open(gateway.address()).unwrap();
+    assert!(may_publish());
+    shows(&mut browser, DIFFERS);
+    submit(
+        &mut browser,
+        "document.querySelector('.check-acl form')",
+        &[("user", "pump-3"), ("topic", "plant/a")],
+    );
+    shows(&mut browser, "This holds for the ACL in force.");
+
+    assert!(gateway.run(&["reload"]).status.success());
+    browser.until(&format!("!document.body.innerText.includes({})", json!(DIFFERS)));
+    assert!(!may_publish());
 }

@@ -19,6 +19,7 @@ use tidegate_access::{Action, Rights, RuleSet};
 use tidegate_model::BrokerConfig;
 
 use super::no_answer;
+use super::users::is_acl_changed;
 use crate::http::authorize::{User, refuse};
 use crate::request::{Request, Requester};
 
@@ -82,7 +83,10 @@ async fn answer(
             json!({ "action": word, "allowed": found.allowed, "rule": found.place, "text": found.text }),
         );
     }
-    let notes = unusable_rules(&file, user, client, listener);
+    let mut notes = unusable_rules(&file, user, client, listener);
+    if is_acl_changed(&operators).await {
+        notes.push("This holds for the ACL in force. The ACL file differs from it.".to_owned());
+    }
 
     // A user with a certificate or a token needs no password. A viewer may not probe which users exist.
     let is_own = asker.is_some_and(|Extension(User(asker))| user == Some(&*asker));

@@ -38,11 +38,7 @@ const VIEWS = new Map([
 
 const currentView = () => VIEWS.get(currentRoute().view) ?? /** @type {const} */ (['Overview', loadOverview]);
 
-/** The overview is the only view that may be open without a login. But it too tells of a login that was lost. */
-function mustSignIn() {
-  const isLost = state.ended !== '' && state.ended !== 'logout';
-  return state.locked || isLost || (!state.login.rights && VIEWS.has(currentRoute().view));
-}
+const mustSignIn = () => !state.login.rights;
 
 /** Data fits one view and one login. Both can change while a request is in flight. */
 const purpose = () => `${state.logins} ${location.hash.split('?')[0]}`;
@@ -85,11 +81,11 @@ export async function load() {
 async function refresh() {
   try {
     await checkLogin();
-    state.overview = await get('overview', { history: 0 });
+    if (!mustSignIn()) state.overview = await get('overview', { history: 0 });
     if (state.unreachable) state.error = '';
-    Object.assign(state, { respondedAt: Date.now(), unreachable: false, locked: false });
+    Object.assign(state, { respondedAt: Date.now(), unreachable: false });
   } catch (error) {
-    if (needsLogin(error)) Object.assign(state, { respondedAt: Date.now(), locked: !state.login.rights });
+    if (needsLogin(error)) state.respondedAt = Date.now();
     state.respondedAt ||= Date.now();
     state.unreachable = Date.now() - state.respondedAt >= RETRY_MS;
   }

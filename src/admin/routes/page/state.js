@@ -19,8 +19,6 @@ export const state = {
   logins: 0,
   /** Why the last login has ended; empty if none has, or there is a new one. */
   ended: '',
-  /** Even the overview needs a login. */
-  locked: false,
   /** When the gateway last responded. */
   respondedAt: 0,
   /** It has not responded for some seconds. */
@@ -59,6 +57,6 @@ export function changeLogin(login) {
   state.ended = login.rights ? '' : login.ended ?? 'unknown';
   // Only a response of the gateway changes a login, so the sign-in form never stands beside "No response".
   Object.assign(state, { respondedAt: Date.now(), unreachable: false });
-  Object.assign(state, { overview: null, locked: false, error: '', result: '', progress: '' });
+  Object.assign(state, { overview: null, error: '', result: '', progress: '' });
   events.dispatchEvent(new Event('login'));
 }

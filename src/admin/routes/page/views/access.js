@@ -13,7 +13,7 @@ import { account } from './login.js';
 
 /** @import { ClientList, Rights } from '../types.js' */
 /** @typedef {{ name: string, rights: Rights | null }} User */
-/** @typedef {{ users: User[], total: number, next: string | null, file: string | null }} UserList */
+/** @typedef {{ users: User[], total: number, next: string | null, file: string | null, acl_changed: boolean }} UserList */
 
 /** @typedef {{ name: string, password: string | null, trouble: string | null, isOwn: boolean }} Change */
 
@@ -40,6 +40,8 @@ export async function loadAccess({ name, params }) {
   const none = section('users', 'Users', note('There are no users. Set ', h('code', {}, 'access.password_file'), ' to add some.'));
   return () => [
     changed && outcome(changed),
+    list.acl_changed && h('p', { class: 'warn', role: 'status' }, 'The ACL file differs from the one in force. To apply it, run ',
+      h('code', {}, 'tidegate reload'), ' on the gateway.'),
     columns(list.file ? [passwordForm(name), users(list, params)] : [none], [aclCheck(), account()]),
   ];
 }
