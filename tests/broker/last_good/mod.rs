@@ -155,14 +155,15 @@ fn revocations_pass_refused_files_and_hold_after_power_cuts() {
 #[test]
 fn a_bad_certificate_blocks_no_revocation() {
     let url = format!("mqtts://127.0.0.1:{}", free_port());
+    let certificates = tempfile::tempdir().unwrap();
+    let (cert_file, key_file) = Ca::new("the site").sign("server", certificates.path());
     let listener =
-        format!("[[listener]]\nurl = '{url}'\ncert_file = 'server.pem'\nkey_file = 'server.key'\n");
+        format!("[[listener]]\nurl = '{url}'\ncert_file = {cert_file:?}\nkey_file = {key_file:?}\n");
     let (options, folder) = place().config(&listener).options();
-    Ca::new("the site").sign("server", folder.path());
     let gateway = with_refusals(options).listen(&url).start_in(folder);
     gateway.status();
 
-    write(&gateway, "server.pem", "no certificate");
+    fs::write(cert_file, "no certificate").unwrap();
     passwd(gateway.folder(), &["passwords", "-D", "one"], "");
     let said = refused_reload(&gateway);
     assert!(said.contains("server.pem") && said.contains("the configuration, the password file"), "{said}");
