@@ -6,7 +6,8 @@
 use tidegate_model::{Seq, Wall};
 
 use super::Queue;
-use crate::journal::{CommitPoint, Journal, LAG_MILLIS_MAX};
+use crate::ack_delay::LAG_MILLIS_MAX;
+use crate::journal::{CommitPoint, Journal};
 
 /// The longest run of sequence numbers that may stay unwritten behind a stored message. Each costs the store
 /// a little memory.
