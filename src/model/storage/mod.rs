@@ -7,6 +7,7 @@
 
 #[cfg(any(test, feature = "simulation"))]
 pub mod fake;
+pub mod footprint;
 pub mod indexed_headers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -353,6 +354,8 @@ pub enum StoreEvent {
     /// The room of a backlog file, or with `None` of the main file, has changed. An unavailable file has
     /// none. This event precedes the [`Committed`] for the messages that it counts.
     Room(Option<u8>, Option<Room>),
+    /// The disk space of each queue that is not nearly empty, measured anew. It comes only while a file is half full.
+    Footprints(Vec<footprint::Footprint>),
     /// A backlog file is available again.
     Back,
     /// A write or a sync failed. Nothing is acknowledged any more, and the process stops with this message.

@@ -148,6 +148,9 @@ pub(crate) fn run_checkpoints(shared: &Shared, backlogs: &Backlogs, inbox: &Inbo
             files_checked_at = Instant::now();
             backlogs.poll(shared);
         }
+        if let Some(_alone) = shared.try_checkpoint_lock() {
+            backlogs.report_footprints(shared);
+        }
         let result = match jobs.recv_timeout(DISK_CHECK_EVERY) {
             Ok(job) => {
                 let _alone = shared.checkpoint_lock();

@@ -249,7 +249,7 @@ impl Driver {
                 StoreEvent::Failed(reason) => self.failed = Some(reason),
                 StoreEvent::Capacity(capacity) => self.capacity = Some(capacity),
                 StoreEvent::Backlog(_, capacity) => self.backlog_capacity = Some(capacity),
-                StoreEvent::Room(..) | StoreEvent::Back => {}
+                StoreEvent::Room(..) | StoreEvent::Footprints(_) | StoreEvent::Back => {}
                 other => self.events.push_back(other),
             }
         }

@@ -1,0 +1,164 @@
+//! Measures what each large queue takes of the disk, so that the broker knows who fills it.
+//!
+//! The figures come from the index of segments, so nothing is stored for them, and they are known after a restart.
+//!
+//! Bounds: nothing is measured until a file is half full. A measurement reads about a thousandth of what the queues
+//! hold, and the next one is due when the files have changed by their room divided by [`CHANGE_DIVISOR`].
+
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use redb::{ReadableDatabase, ReadableTable};
+use tidegate_model::storage::disk_bytes;
+use tidegate_model::storage::footprint::{Footprint, NEARLY_EMPTY_BYTES};
+use tidegate_model::{QueueId, Seq, StoreEvent};
+
+use super::{Backlogs, catch_damage};
+use crate::cold::database::catch_panic::guard_pages;
+use crate::cold::segment::{Index, segment_key};
+use crate::cold::write::decode_share;
+use crate::cold::{Cold, SEGMENT_INDEX, SHARE, damaged, redb_error};
+use crate::error::StoreError;
+use crate::hot::queue::Part;
+use crate::state::Shared;
+
+const CHANGE_DIVISOR: u64 = 64;
+/// The sizes of so many shared blocks of a queue are looked up. Of the later ones, an ever smaller sample is.
+const EXACT_BLOCKS: u64 = 256;
+
+/// The totals of all files, by which a change is noticed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Totals {
+    written_bytes: u64,
+    stored_bytes: u64,
+    files: usize,
+}
+
+/// A queue that is to be measured.
+struct LargeQueue {
+    id: QueueId,
+    floor: Seq,
+    cold_bytes: u64,
+    parts: Vec<Part>,
+}
+
+impl Backlogs {
+    /// Reports the footprints of the large queues to the driver, if they are due. No checkpoint may be running.
+    pub(crate) fn report_footprints(&self, shared: &Shared) {
+        if !self.take_due_measurement(shared) {
+            return;
+        }
+
+        // Skip a queue that cannot be read: whoever needs its messages finds the fault, and reports it.
+        let queues = large_queues(shared);
+        let footprints = queues.iter().filter_map(|queue| self.measure(shared, queue));
+        shared.events.push(StoreEvent::Footprints(footprints.collect()));
+    }
+
+    fn take_due_measurement(&self, shared: &Shared) -> bool {
+        let Some(room_bytes) = shared.room_report.least_half_full_bytes() else { return false };
+        let mut now = Totals {
+            written_bytes: shared.counters.cold_bytes.load(Ordering::Relaxed),
+            stored_bytes: shared.meta().stored_bytes,
+            files: 1,
+        };
+        for file in self.files() {
+            now.written_bytes += file.counters.cold_bytes.load(Ordering::Relaxed);
+            now.stored_bytes += file.meta().stored_bytes;
+            now.files += 1;
+        }
+
+        let mut then = self.measured_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let written_bytes = now.written_bytes.abs_diff(then.written_bytes);
+        let changed_bytes = written_bytes.max(now.stored_bytes.abs_diff(then.stored_bytes));
+        let is_due = changed_bytes > room_bytes / CHANGE_DIVISOR || now.files != then.files;
+        if is_due {
+            *then = now;
+        }
+        is_due
+    }
+
+    fn measure(&self, shared: &Shared, queue: &LargeQueue) -> Option<Footprint> {
+        let mut footprint =
+            Footprint { queue: queue.id, message_bytes: queue.cold_bytes, ..Footprint::default() };
+        guard_pages(|| add_segments(&shared.cold, queue, Seq::MAX, &mut footprint)).ok()?;
+        for part in queue.parts.iter().filter(|part| part.end > queue.floor) {
+            let file = self.file(part.file)?;
+            catch_damage(|| add_segments(&file.cold, queue, part.end, &mut footprint)).ok()?;
+        }
+        Some(footprint)
+    }
+}
+
+fn large_queues(shared: &Shared) -> Vec<LargeQueue> {
+    let hot = shared.hot();
+    let large = hot
+        .queues
+        .iter()
+        .filter(|(_, queue)| queue.extents.is_none() && queue.cold_bytes >= NEARLY_EMPTY_BYTES);
+    let mut queues: Vec<_> = large
+        .map(|(id, queue)| LargeQueue {
+            id: *id,
+            floor: queue.floor,
+            cold_bytes: queue.cold_bytes,
+            parts: queue.parts.clone(),
+        })
+        .collect();
+    queues.sort_unstable_by_key(|queue| queue.id);
+    queues
+}
+
+/// Adds the queue's segments in `cold` that begin before `end`, and the shared blocks that they refer to.
+fn add_segments(
+    cold: &Cold,
+    queue: &LargeQueue,
+    end: Seq,
+    footprint: &mut Footprint,
+) -> Result<(), StoreError> {
+    let database = cold.access()?;
+    let tx = database.begin_read().map_err(redb_error("begin"))?;
+    let indexes = tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?;
+    let shares = tx.open_table(SHARE).map_err(redb_error("open a table"))?;
+
+    let keys = segment_key(queue.id, 0)..segment_key(queue.id, end);
+    let mut last_block = None;
+    let mut blocks = 0;
+    for item in indexes.range(&keys.start..&keys.end).map_err(redb_error("read"))? {
+        let (_, raw) = item.map_err(redb_error("read"))?;
+        let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
+        if index.last < queue.floor {
+            continue;
+        }
+
+        let values = u64::from(index.chunked.max(1));
+        footprint.own_bytes += values * page_bytes(index.stored / values);
+        for block in index.shared_blocks {
+            // Count a block once, although neighbouring segments may both refer to it.
+            if last_block >= Some(block) {
+                continue;
+            }
+            last_block = Some(block);
+            let stride = 1 + blocks / EXACT_BLOCKS;
+            if blocks % stride == 0 {
+                footprint.shared_bytes += stride * shared_block_bytes(&shares, block)?;
+            }
+            blocks += 1;
+        }
+    }
+    footprint.last_shared_block = footprint.last_shared_block.max(last_block);
+    Ok(())
+}
+
+fn shared_block_bytes(
+    shares: &impl ReadableTable<u64, &'static [u8]>,
+    block: u64,
+) -> Result<u64, StoreError> {
+    let row = shares.get(block).map_err(redb_error("read"))?;
+    let share = row.and_then(|row| decode_share(row.value()));
+    share.map(|(_, bytes)| page_bytes(bytes)).ok_or_else(|| damaged("a shared block's count"))
+}
+
+/// The pages that one stored value of so many bytes takes.
+fn page_bytes(bytes: u64) -> u64 {
+    disk_bytes(u32::try_from(bytes).unwrap_or(u32::MAX))
+}
