@@ -22,18 +22,35 @@ fn a_line_without_a_qos_sends_with_qos_1_and_receives_with_qos_0() {
 }
 
 #[test]
-fn only_a_bridge_for_which_mosquitto_queues_nothing_drops_on_a_full_disk() {
+fn only_the_topics_for_which_mosquitto_queues_nothing_are_best_effort() {
     for (general, topics, expected) in [
-        ("", "topic a out", Overflow::DropTail),
-        ("", "topic a out\ntopic b out 0\ntopic c in 1", Overflow::DropTail),
-        ("max_queued_messages 100", "topic a out", Overflow::DropTail),
-        ("upgrade_outgoing_qos true", "topic a out", Overflow::DropTail),
-        ("", "topic a out\ntopic b out 1", Overflow::Reject),
-        ("", "topic # out\ntopic b out 1", Overflow::Reject),
-        ("queue_qos0_messages true", "topic a out", Overflow::Reject),
+        ("", "topic a out\ntopic b out", [true, true]),
+        ("max_queued_messages 100", "topic # out", [true, true]),
+        ("upgrade_outgoing_qos true", "topic # out", [true, true]),
+        ("", "topic a out\ntopic b out 1", [true, false]),
+        ("", "topic # out\ntopic b out 1", [true, false]),
+        ("", "topic a out\ntopic # out 1", [false, false]),
+        ("queue_qos0_messages true", "topic # out", [false, false]),
     ] {
-        let limits = settings_of(general, topics).limits.limits_of("$bridge/up").limits;
-        assert_eq!(limits.overflow, expected, "{general}: {topics}");
+        let settings = settings_of(general, topics);
+        let is_best_effort = |topic| {
+            let mut rules = settings.bridges[0].out.iter();
+            rules.find(|rule| tidegate_model::topic::matches(&rule.filter, topic)).unwrap().best_effort
+        };
+        assert_eq!(["a", "b"].map(is_best_effort), expected, "{general}: {topics}");
+        assert_eq!(settings.limits.limits_of("$bridge/up").limits.overflow, Overflow::Reject);
+    }
+}
+
+#[test]
+fn a_line_without_a_qos_is_said_to_queue() {
+    for (line, is_warned_of) in [("topic a out", true), ("topic a out 0", false), ("topic a out 1", false)] {
+        let import = imported(&format!("connection up\naddress a.example\n{line}\n")).0;
+        assert_eq!(
+            import.report.warnings().concat().contains("`out 0` for commands"),
+            is_warned_of,
+            "{line}"
+        );
     }
 }
 
