@@ -394,8 +394,7 @@ fn a_backlog_is_moved_on_a_full_disk() {
 fn a_forgotten_session_and_a_dashboard_that_acknowledges_nothing_give_way_and_are_named() {
     let (_central, uplink) = outage();
     uplink.mend();
-    let gateway =
-        options(&uplink, "").set("store.disk_max=24MiB").set("store.stalled_sessions_give_way=true").start();
+    let gateway = options(&uplink, "").set("store.disk_max=24MiB").start();
     let mut device = Device::at(&gateway);
     let mut publish = |count: u64| {
         for _ in 0..count {
@@ -412,7 +411,7 @@ fn a_forgotten_session_and_a_dashboard_that_acknowledges_nothing_give_way_and_ar
 
     let logger = Login::persistent(Version::V5, "old-logger");
     logger.open(gateway.address()).unwrap().subscribe("plant/#", 1).unwrap();
-    let sent = publish(40);
+    let sent = publish(60);
     gateway.await_line(&[
         " WARN ",
         "old-logger is offline and fills the disk",
@@ -425,5 +424,32 @@ fn a_forgotten_session_and_a_dashboard_that_acknowledges_nothing_give_way_and_ar
         status["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == "old-logger").unwrap();
     let kept = queue["messages"].as_u64().unwrap();
     let missed = queue["dropped"]["queue_full_newest"].as_u64().unwrap();
-    assert!(kept + missed == sent && kept > sent / 3 && missed > sent / 3, "{queue}");
+    assert!(kept + missed == sent && kept > sent / 3 && missed > sent / 4, "{queue}");
+    assert!(status["health"]["reasons"].to_string().contains("publishers are accepted"), "{status}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn sessions_that_share_a_full_disk_are_named_together_and_leave_an_outage_half_of_it_after_a_restart() {
+    let (_central, uplink) = outage();
+    let mut gateway = options(&uplink, "").set("store.disk_max=16MiB").start();
+    for name in ["a", "b", "c", "d", "e"] {
+        Login::persistent(Version::V5, name).open(gateway.address()).unwrap().subscribe("local", 1).unwrap();
+    }
+    let collected = Device::at(&gateway).fill("local", 8000, u64::MAX, || {});
+    gateway.await_status("the sessions and their rejected publisher", |status| {
+        let reasons = status["health"]["reasons"].to_string();
+        let is_named_once = reasons.matches("fills the disk").count() == 1;
+        (is_named_once && reasons.contains("shared with b, c, d and e") && reasons.contains("are rejected"))
+            .then_some(())
+    });
+
+    gateway.kill();
+    gateway.restart();
+    let accepted = Device::at(&gateway).fill("plant/a", 8000, u64::MAX, || {});
+    assert!((collected * 2 / 5..collected * 3 / 5).contains(&accepted), "{accepted} beside {collected}");
+    let problems = || gateway.run(&["status", "--all"]).output;
+    eventually("the full disk", PATIENCE, || {
+        Some(problems()).filter(|text| text.contains("are rejected")).ok_or_else(problems)
+    });
 }

@@ -165,6 +165,7 @@ fn facts(state: &str) -> Facts {
         percent: 92,
         refuses: false,
         owners: "the link datacenter (8.9 MiB, 48,002 messages)".into(),
+        ..DiskUsage::default()
     };
     let mut queued = QueuedView::default();
     queued.add(QueueKind::Named, 3, 600);

@@ -139,7 +139,7 @@ impl Broker {
             queue_memory: self.dispatcher.budget.used(),
             waiting_for_store: self.dispatcher.journal.waiting(),
             wills: self.wills.count(),
-            store_full: self.disk().is_full(),
+            store_full: self.disk().is_full_for_backlogs(),
         }
     }
 
@@ -201,7 +201,8 @@ impl Broker {
         store.used_bytes = room.map_or(0, |room| room.used);
         // What a full store has left is for its own work.
         store.room_bytes = room.map(|room| if is_full { 0 } else { room.total.saturating_sub(room.used) });
-        store.capacity = if is_full { StoreCapacity::Full } else { StoreCapacity::Free };
+        store.capacity =
+            if self.disk().is_full_for_backlogs() { StoreCapacity::Full } else { StoreCapacity::Free };
         for backlog in &mut store.backlogs {
             if backlog.away.is_none() && self.disk().backlog_is_full(&backlog.name) {
                 "full".clone_into(&mut backlog.state);

@@ -68,7 +68,10 @@ impl Site {
         self.rig.broker.store_event(StoreEvent::Room(None, Some(room)), self.rig.now());
         self.rig.turn();
         self.rig.advance_secs(1);
-        assert_eq!(self.rig.broker.stalled_sessions().count(), 1);
+        assert_eq!(
+            self.rig.broker.disk_shares(self.rig.now().mono).filter(|(_, share)| share.is_stalled).count(),
+            1
+        );
     }
 
     /// Publishes now, and again after `seconds`.

@@ -439,7 +439,7 @@ fn a_full_disk_comes_before_a_link_that_is_away() {
     assert_eq!(overview.health.problems[1].code, "link_away");
     assert_eq!(overview.disk.full_in_s, None);
     let hint = &overview.health.problems[0].hint;
-    assert!(hint.contains("a larger disk") && hint.ends_with("tidegate session list"), "{hint}");
+    assert!(hint.contains("a larger disk") && hint.ends_with("tidegate queue list"), "{hint}");
 }
 
 #[test]

@@ -57,8 +57,12 @@ impl Dispatcher {
         let queue = self.groups[key].queue();
         let from = page.from;
         let next = page.next;
-        let Some(entries) = self.queues[queue].end_probe(page, &mut self.budget) else { return };
+        let is_whole = !self.queues[queue].is_filtered();
+        let Some(mut entries) = self.queues[queue].end_probe(page, &mut self.budget) else { return };
         self.loads.end();
+        if is_whole {
+            self.drop_scanned_dead_letters(queue, from, next, &mut entries);
+        }
         let mut readers = self.groups[key].readers_of(from..=next, &self.queues[queue]);
         for entry in entries {
             // Once a consumer has taken the message, the other readers skip it. A browser takes nothing.

@@ -26,6 +26,9 @@ const OFFLINE_GRACE: Duration = Duration::from_secs(10);
 /// The same for any other queue, whose consumer may be at a long job, or start only now and then.
 const BUSY_GRACE: Duration = Duration::from_secs(600);
 
+/// For so long after its last rejection, a queue is said to reject publishers.
+const REJECTING_TIME: Duration = Duration::from_secs(600);
+
 /// The latest blockage of each queue that has had one.
 #[derive(Debug, Default)]
 pub(crate) struct Blockages {
@@ -117,6 +120,15 @@ impl Dispatcher {
         lasting.filter(|(key, claim)| self.has_no_room(*key, *claim)).map(|(key, _)| &self.queues[key])
     }
 
+    /// Whether the queue has lately rejected a message for lack of disk space, and would reject it again.
+    pub(crate) fn rejects_for_disk(&self, key: QueueKey, now: Mono) -> bool {
+        self.blockages.by_queue.get(&key).is_some_and(|blockage| {
+            now < blockage.until + REJECTING_TIME
+                && self.queues[key].verdict(blockage.claim.size) != OverflowOutcome::Reject
+                && self.has_no_room(key, blockage.claim)
+        })
+    }
+
     /// Compares the blockages with the table of queues.
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn check_blockages(&self) {
@@ -131,7 +143,7 @@ impl Dispatcher {
         match self.disk_shortage(key, claim) {
             None => false,
             Some(shortage) if shortage.cause == NoSpace::Stalled => true,
-            // `drop-head` frees room with the next checkpoint.
+            // Dropped messages free room with the next checkpoint.
             Some(shortage) if shortage.displacing == Displacing::Soon => false,
             Some(shortage) => verdict_on_full_disk(queue, shortage) == OverflowOutcome::Reject,
         }

@@ -97,7 +97,7 @@ impl Dispatcher {
         let result = self.plan_routes(&routes, treatment, message, origin, &mut plan);
         let has_receiver = plan.iter().any(|planned| self.has_receiver(planned));
         if let Some(demand) = demand {
-            self.add_copies(demand, self.claim_of(message, treatment, origin, &plan), &plan);
+            self.add_copies(demand, self.claim_of(message, treatment, origin, &plan), &plan, message);
         }
         plan.clear();
         self.plan = plan;
@@ -105,10 +105,10 @@ impl Dispatcher {
         result.map(|()| Checked { finds_full, has_receiver })
     }
 
-    fn add_copies(&self, demand: &mut Demand, claim: Claim, plan: &[Planned]) {
+    fn add_copies(&self, demand: &mut Demand, claim: Claim, plan: &[Planned], message: &Message) {
         for planned in plan {
             if planned.queued && self.queues[planned.queue].limits_transactions() {
-                demand.add(self.queues.reference(planned.queue), Claim { is_kept: planned.is_kept, ..claim });
+                demand.add(self.queues.reference(planned.queue), self.claim_of_copy(claim, planned, message));
             }
         }
     }

@@ -143,6 +143,7 @@ fn harder(one: Claim, other: Claim) -> Claim {
             disk_part: one.disk_part.into_iter().chain(other.disk_part).min(),
             is_urgent: one.is_urgent && other.is_urgent,
             is_kept: one.is_kept,
+            is_best_effort: one.is_best_effort && other.is_best_effort,
         },
     }
 }

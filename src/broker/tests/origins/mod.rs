@@ -348,7 +348,7 @@ fn if_only_a_stalled_session_would_get_it() {
     let limits = BrokerConfig { stalled_sessions_give_way: true, ..BrokerConfig::default() };
     let stall = |scene: &mut Scene| {
         scene.put("site/app/old", &[20_000; 200]);
-        let room = Room { used: 50 << 20, total: 60 << 20, reserve: 2 << 20 };
+        let room = Room { used: 58 << 20, total: 60 << 20, reserve: 2 << 20 };
         scene.store_event(StoreEvent::Room(None, Some(room)));
         scene.rig.advance_secs(1);
     };

@@ -58,7 +58,7 @@ fn a_size_that_the_disk_cannot_hold_is_refused_with_its_line_unless_the_store_ex
 }
 
 #[test]
-fn what_the_central_acl_rejects_is_dropped_and_shown_once_dead_letters_take_half_of_the_disk() {
+fn what_the_central_acl_rejects_is_dropped_and_shown_once_dead_letters_fill_the_disk() {
     let central = Site::new(&format!("{OPEN}acl_file acl\n"));
     central.write("acl", "topic readwrite plant/#\n");
     let _central = central.run();
@@ -66,7 +66,7 @@ fn what_the_central_acl_rejects_is_dropped_and_shown_once_dead_letters_take_half
 }
 
 #[test]
-fn what_exceeds_the_size_limit_of_the_central_broker_has_the_same_half() {
+fn what_exceeds_the_size_limit_of_the_central_broker_gives_way_too() {
     let central = Site::new(&format!("{OPEN}message_size_limit 10000\n"));
     let _central = central.run();
     assert_dumps_are_dropped_and_readings_arrive(&central, with_mosquittos_puback(central.address));
@@ -75,7 +75,7 @@ fn what_exceeds_the_size_limit_of_the_central_broker_has_the_same_half() {
 /// MQTT does not say how a broker rejects a payload that fits its Maximum Packet Size.
 #[test]
 #[ignore = "peer version"]
-fn what_exceeds_the_size_limit_of_a_central_mosquitto_has_the_same_half_and_holds_up_no_reading() {
+fn what_exceeds_the_size_limit_of_a_central_mosquitto_gives_way_too_and_holds_up_no_reading() {
     let Some(mosquitto) = needs::mosquitto(|| needs::program("mosquitto")) else { return };
     let central = Site::new(&format!("{OPEN}message_size_limit 10000\n"));
     let mut command = Command::new(mosquitto);
@@ -125,10 +125,10 @@ fn assert_dumps_are_dropped_and_readings_arrive(central: &Site, uplink: SocketAd
     let mut reader = central.client("reader");
     reader.subscribe("plant/#", 1).unwrap();
     let mut device = site.client("device");
-    // Dumps that compress would stay below that half after a checkpoint.
+    // Dumps that compress would not fill the disk.
     let mut random = Random::for_test("dumps");
-    // The wait for each reading keeps dumps that the bridge has not yet tried from filling the other half.
-    for level in 0..30 {
+    // The wait for each reading keeps dumps that the bridge has not yet tried from filling the disk themselves.
+    for level in 0..45 {
         for _ in 0..10 {
             assert_eq!(device.publish(&Message::new("debug/dump", random.bytes(50_000), 1)).unwrap(), 0);
         }
@@ -137,7 +137,7 @@ fn assert_dumps_are_dropped_and_readings_arrive(central: &Site, uplink: SocketAd
     }
     eventually("the problem", PATIENCE, || {
         let output = site.command("status").output;
-        let parts = ["The bridge dc has dropped", "debug/dump", "queue purge dead-letters"];
+        let parts = ["dead-letters drops its oldest", "publishers are accepted", "queue purge dead-letters"];
         let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
         if parts.iter().all(|part| words.contains(part)) { Ok(()) } else { Err(output) }
     });

@@ -8,6 +8,8 @@
 //!
 //! `TIDEGATE_SIM_SPACE_SEEDS=n` runs so many seeds.
 
+mod leftovers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -306,10 +308,13 @@ impl Site {
         let file = usize::from(backlog.is_some());
         let part = if topics.contains(&"bulk") { self.limits.topic_rules[0].disk_part } else { 100 };
         let is_full = self.was_full(file, part.min(95) - 15);
-        let gives_way =
-            self.limits.stalled_sessions_give_way && !name.starts_with('$') && self.was_full(file, 40);
+        let is_leftover = self.limits.stalled_sessions_give_way && !name.starts_with('$');
+        let gives_way = is_leftover && overflow != Overflow::Block && self.was_full(file, 80);
         let drops_new = overflow == Overflow::DropTail || overflow == Overflow::DropHead && part < 100;
-        assert!(oldest == 0 || overflow == Overflow::DropHead && is_full, "the oldest of {name}");
+        assert!(
+            oldest == 0 || gives_way || overflow == Overflow::DropHead && is_full,
+            "the oldest of {name}"
+        );
         assert!(new == 0 || gives_way || drops_new && is_full, "a new one for {name}");
         self.tally.count(if file == 1 { "oldest on the card" } else { "oldest" }, oldest);
         self.tally.count(if drops_new { "new by policy" } else { "missed" }, new);
