@@ -7,7 +7,7 @@ use crate::tidy::{caught, finding, hold};
 const FOLDER: &str = "src/bridge/io/";
 
 /// The modules in [`FOLDER`] that may block, or serve only those. All others count as the task's, and so does a new one.
-const BLOCKING: [&str; 15] = [
+const BLOCKING: [&str; 16] = [
     "candidates",
     "command",
     "connect",
@@ -19,6 +19,7 @@ const BLOCKING: [&str; 15] = [
     "expiring_files",
     "nats_tls",
     "probe",
+    "route",
     "tls",
     "tunnel",
     "username",

@@ -197,6 +197,9 @@ impl From<&LinkConfig> for LinkSetup {
             config: Arc::new(config.clone()),
         };
         let mut rules = RuleView::all(Direction::Out, &config.out);
+        for rule in rules.iter_mut().filter(|rule| config.hold_low && rule.priority == "low") {
+            rule.keep_qos0 = true;
+        }
         rules.extend(RuleView::all(Direction::In, &config.inbound));
         Self { name: config.name.clone(), settings, rules, exclude: config.exclude.clone() }
     }

@@ -4,7 +4,10 @@
 
 use std::ops::RangeInclusive;
 
+use tidegate_model::Priority;
+
 use super::LinkConfig;
+use crate::targets::ProbeDepth;
 
 /// The smallest and the largest budget.
 pub const BUDGET_BYTES: RangeInclusive<u64> = 100_000..=10_000_000_000_000;
@@ -48,6 +51,35 @@ impl BudgetConfig {
     /// The bytes that the fixed costs and the messages of normal and low priority share.
     pub fn shared_bytes(&self) -> u64 {
         self.bytes / 100 * (100 - HIGH_PERCENT - MARGIN_PERCENT)
+    }
+}
+
+impl LinkConfig {
+    /// Whether the bytes that leave by this network interface are free.
+    pub fn is_unmetered(&self, interface: &str) -> bool {
+        self.unmetered.iter().any(|name| name == interface)
+    }
+
+    /// Whether the messages of `priority` wait for an unmetered interface.
+    pub fn awaits_unmetered(&self, priority: Priority) -> bool {
+        self.hold_low && priority == Priority::Low
+    }
+
+    /// The settings of a test connection to the address `index`, and how far it goes. A captive portal accepts
+    /// bare TCP, so without TLS the test logs in, under a client ID of its own and without a session.
+    pub fn route_test(&self, index: usize) -> Option<(Self, ProbeDepth)> {
+        let address = self.addresses.get(index)?.clone();
+        let depth = if address.tls { ProbeDepth::Knock } else { ProbeDepth::Login };
+        let config = Self {
+            addresses: vec![address],
+            websockets: vec![self.websocket(index).map(str::to_owned)],
+            client_id: format!("{}-test", self.client_id),
+            session_expiry_secs: 0,
+            inbound: Vec::new(),
+            upstream: None,
+            ..self.clone()
+        };
+        Some((config, depth))
     }
 }
 

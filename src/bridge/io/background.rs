@@ -4,9 +4,11 @@
 //! This is the task's only way to files, processes, name lookups and handshakes, so no method here may do such
 //! work on its caller's thread.
 //!
-//! Bounds: one connection attempt, one probe and one watch of the credentials at a time.
+//! Bounds: at a time one connection attempt, one probe, one test of a route, and one watch each of the routes and
+//! of the credentials.
 
 use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -14,6 +16,7 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::Mutex;
 
 use super::LinkClock;
+use super::candidates::Candidates;
 pub(super) use super::connect::Lookup;
 use super::credential_watch::CredentialWatch;
 use super::credentials::fetch;
@@ -23,10 +26,12 @@ use super::expiring_files::ExpiringFiles;
 use super::login_expiry::Expiries;
 use super::meter::Meter;
 use super::probe::{Probed, Prober};
+use super::route::{RouteQuery, RouteWatch};
 use super::socket::Socket;
 use super::thread::{Job, Thread, Threads};
 use super::tunnel::Step;
 use crate::config::LinkConfig;
+use crate::link::Routes;
 use crate::requests::Cause;
 use crate::targets::ProbeDepth;
 
@@ -44,6 +49,10 @@ pub(super) enum Progress {
     Failed(Cause, String),
     /// The probe of the primary is over, and has taken `bytes` on the uplink.
     Probed { error: Option<(Cause, String)>, bytes: u64, has_lost_session: bool },
+    /// The routes have changed, or are the first for a new peer.
+    Routes { routes: Routes, is_new_peer: bool },
+    /// The test of an unmetered route is over, with this error.
+    RouteTested(Option<String>),
     /// A credential file has changed, or the clock was set.
     NewCredentials,
 }
@@ -63,6 +72,12 @@ pub(super) struct Background {
     credential_watch: Arc<Mutex<CredentialWatch>>,
     watching: Option<Job<()>>,
     expiring_files: Arc<Mutex<ExpiringFiles>>,
+    route_watch: Arc<Mutex<RouteWatch>>,
+    route_query: RouteQuery,
+    /// Whether the link has yet to get the routes for the peers of `route_query`.
+    has_new_peers: bool,
+    routing: Option<Job<Routes>>,
+    route_test: Option<Job<Probed>>,
 }
 
 /// Fetches credentials beside a working connection.
@@ -79,7 +94,7 @@ impl Background {
         clock: LinkClock,
         threads: Threads,
     ) -> Self {
-        Self {
+        let mut background = Self {
             dialer: Dialer::new(Arc::clone(&config), lookup.clone(), meter.clone()),
             dialing: None,
             prober: None,
@@ -87,12 +102,19 @@ impl Background {
             credential_watch: Arc::new(Mutex::new(CredentialWatch::new(&config))),
             watching: None,
             expiring_files: Arc::new(Mutex::new(ExpiringFiles::new(&config))),
+            route_watch: Arc::default(),
+            route_query: RouteQuery::default(),
+            has_new_peers: true,
+            routing: None,
+            route_test: None,
             config,
             threads,
             lookup,
             meter,
             clock,
-        }
+        };
+        background.watch_routes(None);
+        background
     }
 
     /// Applies a reloaded list of addresses. The primary is the same, so the prober stays.
@@ -140,6 +162,35 @@ impl Background {
         self.probing = Some(self.threads.background.run(prober.start(depth, login_history)));
     }
 
+    /// Tests the address with this index over an unmetered route.
+    #[cold]
+    pub(super) fn test_route(&mut self, index: usize, login_history: &[Box<str>]) {
+        let Some((config, depth)) = self.config.route_test(index) else { return };
+        let mut prober = Prober::new(Arc::new(config), self.lookup.clone(), self.meter.clone(), self.clock);
+        prober.keep_to_unmetered();
+        self.route_test = Some(self.threads.background.run(Box::new(prober).start(depth, login_history)));
+    }
+
+    /// Waits in the background until the routes differ from the `known` ones.
+    fn watch_routes(&mut self, known: Option<Routes>) {
+        let watch = Arc::clone(&self.route_watch);
+        let query = self.route_query.clone();
+        let config = Arc::clone(&self.config);
+        let changed = async move { watch.lock().await.changed(&query, &config, known).await };
+        self.routing = Some(self.threads.background.run(changed));
+    }
+
+    /// Watches the routes to the addresses that the attempt has found.
+    fn watch_peers(&mut self, found: &Candidates) {
+        // The first two are of different families, if the name has both.
+        let peers: Vec<SocketAddr> = found.untried().take(2).copied().collect();
+        if peers != self.route_query.peers {
+            self.route_query = RouteQuery { peers, connection: None };
+            self.has_new_peers = true;
+            self.watch_routes(None);
+        }
+    }
+
     /// Begins or ends the watch for [new credentials](Progress::NewCredentials).
     #[inline]
     pub(super) fn watch_credentials(&mut self, is_wanted: bool) {
@@ -167,6 +218,15 @@ impl Background {
         poll_fn(|cx| {
             if let Poll::Ready(progress) = self.poll_probe(cx) {
                 return Poll::Ready(progress);
+            }
+            if let Poll::Ready(routes) = poll_done(&mut self.routing, cx) {
+                self.watch_routes(Some(routes.clone()));
+                let is_new_peer = std::mem::take(&mut self.has_new_peers);
+                return Poll::Ready(Progress::Routes { routes, is_new_peer });
+            }
+            if let Poll::Ready((mut prober, result)) = poll_done(&mut self.route_test, cx) {
+                prober.take_bytes();
+                return Poll::Ready(Progress::RouteTested(result.err().map(|error| error.to_string())));
             }
             if poll_done(&mut self.watching, cx).is_ready() {
                 return Poll::Ready(Progress::NewCredentials);
@@ -198,12 +258,17 @@ impl Background {
                 Some(Progress::Credentials(login))
             }
             DialStep::Resolved(index, found) => {
+                if found.is_untouched() {
+                    self.watch_peers(&found);
+                }
                 // The only step on the link's own thread, to which the socket is to belong.
                 self.dialing = Some(self.dialer.connect(index, found, self.threads.clone()));
                 Some(Progress::Connecting)
             }
             DialStep::Reached(tunnel, stream) => {
                 let Some(step) = tunnel.next() else {
+                    self.route_query.connection = tunnel.tcp.ends();
+                    self.watch_routes(None);
                     return Some(Progress::Connected(Box::new(Socket::over(tunnel.tcp, stream))));
                 };
                 self.dial(advance(tunnel, step, stream));

@@ -33,6 +33,11 @@ impl Candidates {
         self.untried.iter()
     }
 
+    /// Whether no address has failed yet.
+    pub fn is_untouched(&self) -> bool {
+        self.furthest.is_none()
+    }
+
     pub fn take_next(&mut self) -> Option<SocketAddr> {
         self.untried.pop_front()
     }
@@ -75,9 +80,11 @@ impl Response {
     fn of(error: &DialError) -> Self {
         match error {
             DialError::ProxyUnreachable { error, .. } => Self::of(error),
-            DialError::Connect(ConnectError::NoSocket(..) | ConnectError::AddressFamily(..)) => Self::NoRoute,
+            DialError::Connect(
+                ConnectError::NoRoute { .. } | ConnectError::NoSocket(..) | ConnectError::AddressFamily(..),
+            ) => Self::NoRoute,
             DialError::Connect(ConnectError::Failed(_, error)) => match error.kind() {
-                ErrorKind::NetworkUnreachable | ErrorKind::AddrNotAvailable => Self::NoRoute,
+                ErrorKind::AddrNotAvailable => Self::NoRoute,
                 _ => Self::Error,
             },
             DialError::Connect(ConnectError::Timeout { .. })
@@ -114,7 +121,10 @@ mod tests {
     #[test]
     fn the_error_that_tells_most_is_kept_and_a_node_that_is_down_keeps_the_pause_short() {
         let tcp = |kind: ErrorKind| (Step::Tcp, DialError::from(ConnectError::Failed(v4(1), kind.into())));
-        let no_route = || tcp(ErrorKind::NetworkUnreachable);
+        let no_route = || {
+            let error = ErrorKind::NetworkUnreachable.into();
+            (Step::Tcp, DialError::from(ConnectError::NoRoute { address: v4(1), interface: None, error }))
+        };
         let down = || tcp(ErrorKind::ConnectionRefused);
         let silent =
             || (Step::Tls, DialError::HandshakeTimeout { step: "TLS", host: "dc".into(), millis: 1 });
@@ -130,6 +140,7 @@ mod tests {
             ([rejected(), silent()], "unknown CA", Cause::Unavailable),
             ([silent(), down()], "did not answer", Cause::Unreachable),
             ([down(), no_route()], "refused", Cause::Unreachable),
+            ([no_route(), no_route()], "this gateway has no route", Cause::NoRoute),
         ] {
             let mut candidates = Candidates::new(&[]);
             for (step, error) in failures {

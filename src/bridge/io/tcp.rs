@@ -14,12 +14,20 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::meter::{LOCAL_MAX, Meter, Tally};
 use super::sock_diag::{Reading, Request};
+use crate::WireBytes;
 
 /// Reads of a new connection after each of which the kernel is asked. A peer that rejects a handshake or a
 /// login often resets the connection, and the kernel tells nothing about it afterwards.
 const CHECKED_READS: u8 = 8;
 
-/// A TCP connection whose bytes count in a [`Meter`].
+/// The two ends of a TCP connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Ends {
+    pub local: SocketAddr,
+    pub peer: SocketAddr,
+}
+
+/// A TCP connection whose bytes count in a [`Meter`], while its interface is metered.
 #[derive(Debug)]
 pub struct MeteredStream {
     stream: TcpStream,
@@ -28,17 +36,29 @@ pub struct MeteredStream {
 }
 
 impl MeteredStream {
-    /// Connects `socket` to `peer`. The attempt counts too if it fails, or if the future is dropped.
+    /// Connects `socket` to `peer`, over `interface` if that is known. The attempt counts too if it fails, or if the future is dropped.
     ///
     /// # Errors
     /// Those of connect(2).
-    pub async fn connect(socket: TcpSocket, peer: SocketAddr, meter: &Meter) -> io::Result<Self> {
+    pub async fn connect(
+        socket: TcpSocket,
+        peer: SocketAddr,
+        interface: Option<String>,
+        meter: &Meter,
+    ) -> io::Result<Self> {
+        let state = State {
+            tally: Tally::new(peer.is_ipv4()),
+            phase: Phase::Connecting,
+            is_metered: meter.counts(interface.as_deref()),
+            interface,
+            counted: WireBytes::default(),
+        };
         let connection = Arc::new(Connection {
             socket: SockRef::from(&socket).try_clone().ok(),
             peer,
             request: OnceLock::new(),
             meter: meter.clone(),
-            state: Mutex::new(State { tally: Tally::new(peer.is_ipv4()), phase: Phase::Connecting }),
+            state: Mutex::new(state),
             began: Instant::now(),
         });
         let result = socket.connect(peer).await;
@@ -127,6 +147,31 @@ impl TcpHandle {
         self.0.as_ref()?.read_kernel()
     }
 
+    /// The addresses of the connection, while it is open.
+    pub fn ends(&self) -> Option<Ends> {
+        let socket = self.0.as_ref()?.socket.as_ref()?;
+        Some(Ends {
+            local: socket.local_addr().ok()?.as_socket()?,
+            peer: socket.peer_addr().ok()?.as_socket()?,
+        })
+    }
+
+    /// The interface by which the connection's packets leave, if it is known.
+    pub fn interface(&self) -> Option<String> {
+        self.0.as_ref()?.change(|state| state.interface.clone())
+    }
+
+    /// Prices all further bytes by this interface.
+    pub fn set_interface(&self, interface: Option<String>) {
+        let Some(connection) = &self.0 else { return };
+        // Correct the estimates first, since they belong to the old interface.
+        connection.read_kernel();
+        connection.change(|state| {
+            state.is_metered = connection.meter.counts(interface.as_deref());
+            state.interface = interface;
+        });
+    }
+
     /// Sets how long sent bytes may stay unacknowledged before the kernel drops the connection.
     pub fn set_user_timeout(&self, timeout: Duration) {
         #[cfg(target_os = "linux")]
@@ -174,6 +219,10 @@ struct Connection {
 struct State {
     tally: Tally,
     phase: Phase,
+    interface: Option<String>,
+    is_metered: bool,
+    /// The part of the tally that is in the meter.
+    counted: WireBytes,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -211,12 +260,20 @@ impl Connection {
         Some(reading)
     }
 
-    /// Runs `change` on the state, and applies the tally's difference to the meter.
+    /// Runs `change` on the state, and applies the tally's difference to the meter if the interface is metered.
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let before = state.tally.total();
         let result = change(&mut state);
-        self.meter.replace(before, state.tally.total());
+        if state.is_metered {
+            // A reading can lower the tally, also for bytes that were free.
+            let after = state.tally.total();
+            let counted = WireBytes {
+                sent: (state.counted.sent + after.sent).saturating_sub(before.sent),
+                received: (state.counted.received + after.received).saturating_sub(before.received),
+            };
+            self.meter.replace(std::mem::replace(&mut state.counted, counted), counted);
+        }
         result
     }
 }
@@ -249,7 +306,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let socket = TcpSocket::new_v4().unwrap();
         let peer = listener.local_addr().unwrap();
-        let near = MeteredStream::connect(socket, peer, meter).await.unwrap();
+        let near = MeteredStream::connect(socket, peer, None, meter).await.unwrap();
         (near, listener.accept().await.unwrap().0)
     }
 
@@ -342,12 +399,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_the_bytes_on_a_metered_interface_count() {
+        let meter = Meter::new(&["wlan0".to_owned()]);
+        let (mut near, mut far) = pair(&meter).await;
+        let mut sent = Vec::new();
+        for interface in [Some("wlan0"), Some("wwan0"), Some("wlan0"), None] {
+            near.handle().set_interface(interface.map(str::to_owned));
+            let before = meter.sum().sent;
+            converse(&mut near, &mut far).await;
+            sent.push(meter.sum().sent - before);
+        }
+        assert!(sent[0] == 0 && sent[1] > 200 * 50 && sent[2] == 0 && sent[3] > 200 * 50, "{sent:?}");
+    }
+
+    #[tokio::test]
     async fn a_refused_attempt_counts_its_syn_and_the_answer() {
         let meter = Meter::default();
         let closed = TcpSocket::new_v4().unwrap();
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let socket = TcpSocket::new_v4().unwrap();
-        assert!(MeteredStream::connect(socket, closed.local_addr().unwrap(), &meter).await.is_err());
+        assert!(MeteredStream::connect(socket, closed.local_addr().unwrap(), None, &meter).await.is_err());
         assert!(meter.sum().sent >= 60 && meter.sum().received >= 40, "{:?}", meter.sum());
     }
 }

@@ -93,6 +93,11 @@ impl Failback {
         }
     }
 
+    /// Only the steps of the return, for a link that leaves a working connection for another reason.
+    pub(crate) fn draining(now: Mono) -> Self {
+        Self { phase: Phase::Draining, ..Self::new(0, now) }
+    }
+
     pub(crate) fn is_primary_healthy(&self) -> bool {
         self.healthy_since.is_some()
     }

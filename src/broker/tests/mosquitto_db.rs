@@ -181,6 +181,7 @@ fn a_bridge_gets_the_backlog_of_this_host_or_else_of_the_newest_one() {
             keep_qos0: None,
             best_effort: None,
             sends_ids: false,
+            needs_unmetered: false,
             priority: None,
         };
         rig.broker.prepare_links(&[link], rig.now());

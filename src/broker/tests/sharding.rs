@@ -82,6 +82,7 @@ impl Rig {
             keep_qos0: None,
             best_effort: None,
             sends_ids: false,
+            needs_unmetered: false,
             priority,
         };
         let of_broker = |name: &str| {

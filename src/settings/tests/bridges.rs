@@ -334,10 +334,24 @@ fn a_budget_that_cannot_be_meant_is_refused_at_its_key() {
         ("{ bytes = '20MB', renews = 0 }", "budget.renews: expected 1 to 31"),
         ("{ bytes = '20MB', renew = 2 }", "renews"),
         ("'20MB'", "[bridge.budget]"),
+        ("{ bytes = '20MB', unmetered = ['eth0', 'a b'] }", "\"a b\" is not a network interface name"),
+        ("{ unmetered = ['eth0'] }", "budget.bytes: is missing"),
     ] {
         let complaint = Case::new(&packing("mqtt://h", &format!("budget = {budget}"))).complaint();
         assert!(complaint.contains(told), "{budget}: {complaint}");
     }
+}
+
+#[test]
+fn a_missing_unmetered_interface_and_a_hold_without_low_priority_get_warnings() {
+    let budget = "budget = { bytes = '20MB', unmetered = ['lo', 'missing0'], hold_low = true }";
+    let loaded = Case::new(&packing("mqtt://h", budget)).load().unwrap();
+    let link = &loaded.settings.bridges[0];
+    assert!(link.is_unmetered("lo") && !link.is_unmetered("wwan0") && link.hold_low);
+    assert_eq!(Case::new(&effective_toml(&loaded).unwrap()).settings(), loaded.settings);
+
+    let told = |text: &str| loaded.warnings.iter().filter(|warning| warning.contains(text)).count();
+    assert_eq!([told("unmetered names"), told("names missing0"), told("hold_low holds no")], [1; 3]);
 }
 
 #[test]

@@ -16,7 +16,9 @@ pub struct BridgeView {
     pub name: String,
     /// What became of the bridge's messages since the gateway started.
     pub ledger: Terms,
-    /// Age of the oldest message that is to be sent.
+    /// Queued messages that wait for an unmetered link, because of `budget.hold_low`.
+    pub held: u64,
+    /// Age of the oldest message that is to be sent, not counting those in `held`.
     pub oldest_ms: Option<u64>,
     /// Growth of the backlog in messages a second; negative if it shrinks. `None`: offline, or not known yet.
     pub backlog_per_s: Option<f64>,
@@ -40,6 +42,7 @@ impl BridgeView {
         Self {
             name: bridge.name.clone(),
             ledger: bridge.ledger.clone(),
+            held: bridge.held,
             oldest_ms: bridge.oldest_ms,
             backlog_per_s: change.map(|change| change.per_s()),
             drain_s: if bridge.backlog() > 0 { change.and_then(|change| change.drain_s()) } else { None },
@@ -65,6 +68,10 @@ pub struct LinkView {
     pub name: String,
     /// The address in use or tried last.
     pub url: String,
+    /// The network interface by which the connection's packets leave. `None`: offline, or not known.
+    pub interface: Option<String>,
+    /// Whether `interface` is one of `budget.unmetered`.
+    pub unmetered: bool,
     /// `connected`, or `away` while offline.
     pub state: String,
     /// When the connection or the outage began, in milliseconds since 1970.

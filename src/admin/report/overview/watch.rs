@@ -351,13 +351,16 @@ impl Watch {
         let bridge = status.bridges.iter().find(|bridge| bridge.name == link.bridge());
         let drain = match is_up {
             true => bridge.and_then(|bridge| self.trends.of(bridge)?.change()?.drain_s()),
-            false => (known.best_per_s > 0.0)
-                .then(|| (link.queue_messages as f64 / known.best_per_s).ceil() as u64),
+            false => {
+                (known.best_per_s > 0.0).then(|| (link.backlog() as f64 / known.best_per_s).ceil() as u64)
+            }
         };
         let last_outage = self.uplinks.history(link, status).outages.into_iter().next();
         LinkView {
             name: link.name.clone(),
             url: link.address.clone(),
+            interface: link.interface.clone(),
+            unmetered: link.unmetered,
             state: if is_up { "connected" } else { "away" }.to_owned(),
             since: link.connected_since.unwrap_or(now.saturating_sub(known.offline_ms.unwrap_or(0))),
             primary_failed_since: if is_up { link.home_away_since } else { None },
@@ -369,7 +372,7 @@ impl Watch {
             },
             next_try_ms: link.next_attempt.map(|at| at.saturating_sub(now)),
             waiting: link.queue_messages,
-            drain_s: if link.queue_messages > 0 { drain } else { None },
+            drain_s: if link.backlog() > 0 { drain } else { None },
             activity: LinkActivity::new(link, last_outage.map(|outage| outage.duration_ms)),
         }
     }

@@ -119,6 +119,7 @@
  * @property {number | null} oldest_ms
  * @property {number | null} drain_s
  * @property {number} jobs
+ * @property {number} held
  * @property {DataUsage | null} usage
  */
 /** @typedef {BridgeView & { dropped_topics: Record<string, string>, rules: RuleView[], exclude: string[], links: LinkDetails[] }} BridgeDetails */
@@ -139,6 +140,8 @@
  * @property {string} name
  * @property {string} url
  * @property {number} waiting
+ * @property {string | null} interface
+ * @property {boolean} unmetered
  * @property {'connected' | 'away'} state
  * @property {number} since
  * @property {number | null} primary_failed_since

@@ -35,6 +35,9 @@ pub(super) struct Count {
     pub saved: Option<f64>,
     /// How long messages have waited for the budget, not counting outages. `None`: none wait.
     pub held_millis: Option<u64>,
+    /// Whether normal priority has waited at the latest hold, and not only low priority.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub holds_normal: bool,
     #[serde(skip_serializing_if = "AlarmPublishers::is_empty")]
     pub alarm_publishers: AlarmPublishers,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,7 +71,7 @@ impl Count {
     /// had ended it early. Returns whether a new period has begun.
     pub(super) fn renew(&mut self, calendar: &Calendar, now: Wall) -> bool {
         let Self { age_millis, day, today, bytes, received, high, granted, held_millis, .. } = *self;
-        let blank = Self { day, today, held_millis, ..Self::default() };
+        let blank = Self { day, today, held_millis, holds_normal: self.holds_normal, ..Self::default() };
         // A gateway that booted with a date in the future has renewed too early. Once its clock is corrected,
         // the old count returns, so that the allowance is not spent twice.
         if let Some(previous) = self.previous

@@ -32,6 +32,15 @@ impl BudgetWaits {
         self.0[priority as usize] = Some(BudgetWait { until: now, next_bytes: None });
     }
 
+    /// Forgets the wait of `priority`, which has nothing to send any more, or needs no budget.
+    pub(super) fn end(&mut self, priority: Priority) {
+        self.0[priority as usize] = None;
+    }
+
+    pub(super) fn is_only_low(&self) -> bool {
+        self.0[..Priority::Low as usize].iter().all(Option::is_none)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.iter().all(Option::is_none)
     }
@@ -60,7 +69,7 @@ impl BudgetWaits {
 
     pub(super) fn status(&self, age_ms: u64) -> Option<BudgetHold> {
         let highest = self.0.iter().flatten().next()?;
-        let only_low = self.0[..Priority::Low as usize].iter().all(Option::is_none);
+        let only_low = self.is_only_low();
         Some(BudgetHold { age_ms, only_low, next_bytes: highest.next_bytes.unwrap_or(0) })
     }
 }

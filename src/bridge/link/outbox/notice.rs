@@ -20,6 +20,8 @@ pub enum Notice {
         /// Whether the previous attempt at this address ended for the same reason.
         repeated: bool,
     },
+    /// A sentence on a change of the connection's route, or on the test of an unmetered one.
+    Route(String),
     /// Connections end so early that a second client with the same client ID is suspected.
     Alarm,
     /// The central broker refused a filter.

@@ -211,7 +211,7 @@ impl Receipts {
         }
     }
 
-    pub(super) fn status(&self, queues: &Queues, now: Mono) -> ReceiptStatus {
+    pub(super) fn status(&self, queues: &[PackQueue], now: Mono) -> ReceiptStatus {
         let waits = self.waits.iter().zip(queues).filter(|(_, queue)| queue.len() > 0);
         let longest = waits.filter_map(|(wait, _)| wait.as_ref()).min_by_key(|wait| wait.since);
         ReceiptStatus {

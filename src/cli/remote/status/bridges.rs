@@ -10,7 +10,7 @@ use tidegate_model::link::sharding::CHANGE_MESSAGES_MAX;
 use tidegate_model::refusals::text::grouped;
 use tidegate_model::status::{BrokerShare, PackStatus, UpstreamsStatus};
 use tidegate_model::text::remedy::Remedy;
-use tidegate_model::text::{cause, counted, messages, span, volume};
+use tidegate_model::text::{cause, counted, messages, span, volume, waiting};
 
 use super::figures::{Block, in_brackets, short_name, terms};
 
@@ -66,6 +66,9 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
         sums += &format!(", {} moved to dead letters", grouped(ledger.dead_letters_once()));
     }
     lines.push(sums);
+    if bridge.held > 0 {
+        lines.push(format!("{} for an unmetered link", waiting(bridge.held)));
+    }
 
     let mut block = Block::new("bridge", lines);
     for link in &links {
@@ -85,6 +88,12 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
 fn state(link: &LinkView, now: u64) -> String {
     let millis = now.saturating_sub(link.since);
     let mut line = format!("{}: {} for {}", short_name(&link.name), link.state_word(), span(millis / 1000));
+    match &link.interface {
+        Some(interface) if link.unmetered => line += &format!(" over {} (unmetered)", short_name(interface)),
+        // A central broker on this machine has no uplink to name.
+        Some(interface) if interface != "lo" => line += &format!(" over {}", short_name(interface)),
+        _ => {}
+    }
     if let Some(outage) = link.activity.ended_outage_ms
         && millis < OUTAGE_TOLD_MILLIS
     {

@@ -56,6 +56,9 @@ fn bridge(bridge: &BridgeView, overview: &Overview, advice: &Advice) -> String {
         sentences.push(format!("Bridge {} is no longer in the configuration.", name(&bridge.name)));
     }
     sentences.push(queued(bridge.queued(), None, bridge.oldest_ms));
+    if bridge.held > 0 {
+        sentences.push(format!("{} for an unmetered link.", tidegate_model::text::waiting(bridge.held)));
+    }
     sentences.extend(expired(bridge.ledger.expired));
     let mut out = wrapped(&sentences.join(" "), 0);
 

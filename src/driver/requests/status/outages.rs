@@ -10,7 +10,7 @@ use std::time::Duration;
 use tidegate_admin::report::overview::LastOutage;
 use tidegate_model::Mono;
 use tidegate_model::refusals::text::grouped;
-use tidegate_model::status::{LinkSnapshot, Status, Terms};
+use tidegate_model::status::{BridgeStatus, LinkSnapshot, Status, Terms};
 use tidegate_model::text::{counted, messages, span};
 use tracing::info;
 
@@ -52,8 +52,7 @@ impl OutageLog {
             let Some(bridge) = status.bridges.iter().find(|bridge| bridge.name == link.bridge()) else {
                 continue;
             };
-            let told =
-                self.0.entry(link.name.clone()).or_insert_with(|| Told::at_start(link, &bridge.ledger));
+            let told = self.0.entry(link.name.clone()).or_insert_with(|| Told::at_start(link, bridge));
             let Some(since) = link.connected_since else { continue };
 
             let connected_ms = status.now().saturating_sub(since);
@@ -68,8 +67,8 @@ impl OutageLog {
 
 impl Told {
     /// A backlog from before the start is followed like that of an outage.
-    fn at_start(link: &LinkSnapshot, ledger: &Terms) -> Self {
-        Self { awaits_drain: ledger.waiting_at_start > 0 || link.queue_messages > 0, ..Self::default() }
+    fn at_start(link: &LinkSnapshot, bridge: &BridgeStatus) -> Self {
+        Self { awaits_drain: bridge.had_backlog_at_start() || link.backlog() > 0, ..Self::default() }
     }
 
     /// The line for the connection that has ended `outage`, if it is due.
@@ -100,7 +99,7 @@ impl Told {
     /// The line that the backlog has left, if it is due. New messages may keep the queue from ever being empty,
     /// so it is enough that all are younger than the connection.
     fn backlog_left(&mut self, link: &LinkSnapshot, ledger: &Terms, connected_ms: u64) -> Option<String> {
-        let has_left = link.queue_messages == 0 || link.queue_oldest_ms.is_some_and(|age| age < connected_ms);
+        let has_left = link.backlog() == 0 || link.queue_oldest_ms.is_some_and(|age| age < connected_ms);
         if !has_left {
             return None;
         }

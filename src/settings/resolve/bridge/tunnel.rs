@@ -72,13 +72,19 @@ pub(crate) fn interface(
     check: &Check<'_>,
 ) -> Result<Option<String>, SettingsError> {
     let Some(name) = &raw.interface else { return Ok(None) };
-    let is_name = |c: char| c.is_ascii_graphic() && c != '/';
-    if name.is_empty() || name.len() > INTERFACE_BYTES_MAX || !name.chars().all(is_name) {
-        let what =
-            format!("\"{name}\" is not a network interface name, such as \"wwan0\"; `ip link` lists them");
+    if let Some(what) = interface_mistake(name) {
         return check.fail(&format!("{at}.interface"), what);
     }
     Ok(Some(name.clone()))
+}
+
+/// The message for the user, if no network interface can have this name.
+pub(super) fn interface_mistake(name: &str) -> Option<String> {
+    let is_allowed = |c: char| c.is_ascii_graphic() && c != '/';
+    let is_name = (1..=INTERFACE_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed);
+    (!is_name).then(|| {
+        format!("\"{name}\" is not a network interface name, such as \"wwan0\"; `ip link` lists them")
+    })
 }
 
 /// Checks the length of `alpn`, and that the bridge uses TLS.

@@ -39,6 +39,7 @@ pub fn bridge_session() -> LinkSession {
         keep_qos0: KeepQos0::new([(BRIDGE_FILTER, true)]),
         best_effort: None,
         sends_ids: false,
+        needs_unmetered: false,
         priority: None,
     }
 }

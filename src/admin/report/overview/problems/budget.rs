@@ -30,6 +30,8 @@ pub(super) struct BudgetFault {
     backlog_bytes: u64,
     /// Whether most of the usage came from the central broker, and includes messages of `in` rules.
     is_inbound: bool,
+    /// Whether the bridge is connected over an unmetered link, so that the budget stops nothing now.
+    is_unmetered: bool,
     /// Set if high priority has used more than its part.
     overrun_by: Option<TopPublisher>,
 }
@@ -47,7 +49,7 @@ pub(crate) fn allowed_wait_ms(status: &Status, bridge: &str) -> u64 {
 pub(super) fn find(bridge: &BridgeStatus, status: &Status) -> Option<BudgetFault> {
     let links = status.links_of(&bridge.name);
     let usage = links.clone().map(|link| link.usage).max_by_key(|usage| usage.period_bytes)?;
-    let waiting = links.clone().filter(|link| link.queue_messages > 0);
+    let waiting = links.clone().filter(|link| link.backlog() > 0);
     let held = waiting.filter_map(|link| link.usage.held()).min_by_key(|held| held.only_low);
     let budget = usage.budget?;
     if held.is_none() && usage.overrun_bytes() == 0 {
@@ -57,17 +59,19 @@ pub(super) fn find(bridge: &BridgeStatus, status: &Status) -> Option<BudgetFault
         usage.period_received_bytes > usage.period_bytes / 2 && links.clone().any(|link| link.received > 0);
     let publishers = links.clone().filter_map(|link| link.progress.high_priority_overrun.as_ref());
     let overrun_by = publishers.max_by_key(|publisher| publisher.bytes).cloned();
+    let is_unmetered = links.clone().all(|link| link.unmetered);
     let backlog_bytes = links.map(backlog_bytes).sum();
-    Some(BudgetFault { usage, budget, held, backlog_bytes, is_inbound, overrun_by })
+    Some(BudgetFault { usage, budget, held, backlog_bytes, is_inbound, is_unmetered, overrun_by })
 }
 
 fn backlog_bytes(link: &LinkSnapshot) -> u64 {
+    let queued_bytes = link.queue_bytes.saturating_sub(link.held_bytes);
     let bytes = match &link.progress.pack {
         Some(pack) if pack.bytes_before > 0 => {
-            link.queue_bytes as f64 * pack.bytes_after as f64 / pack.bytes_before as f64
+            queued_bytes as f64 * pack.bytes_after as f64 / pack.bytes_before as f64
         }
-        Some(_) => link.queue_bytes as f64 * PACK_RATIO,
-        None => (link.queue_bytes + link.queue_messages * MESSAGE_OVERHEAD_BYTES) as f64,
+        Some(_) => queued_bytes as f64 * PACK_RATIO,
+        None => (queued_bytes + link.backlog() * MESSAGE_OVERHEAD_BYTES) as f64,
     };
     (bytes * WIRE_FACTOR) as u64
 }
@@ -88,7 +92,10 @@ impl BudgetFault {
             _ => (
                 "budget_exceeded",
                 format!("{shown} has exceeded its budget by {}", volume(over)),
-                "Only high priority is sent.",
+                match self.is_unmetered {
+                    true => "Back on a metered link, only high priority will be sent.",
+                    false => "Only high priority is sent.",
+                },
             ),
         };
         let used = format!(
