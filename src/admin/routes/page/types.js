@@ -247,7 +247,7 @@
  * @property {number[]} publish_qos
  * @property {{ own: number, own_bytes: number, shared: number, durable: number, ends_with_session: number } | null} backlog
  */
-/** @typedef {{ name: string, overdue_ms: number, within_ms: number, filter: string | null }} OverdueDevice */
+/** @typedef {{ name: string, overdue_ms: number, within_ms: number, filter: string | null, shares_name: boolean }} OverdueDevice */
 /** @typedef {{ count: number, devices: OverdueDevice[] }} Overdue */
 /** @typedef {{ now: number, clients: Client[], total: number, overdue?: Overdue }} ClientList */
 

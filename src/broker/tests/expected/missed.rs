@@ -111,7 +111,7 @@ fn the_retries_end_with_the_session_that_has_missed_the_state() {
     rig.advance_secs(WITHIN_SECS);
 
     let successor = rig.transient("full");
-    rig.advance_secs(RETRY_SECS);
+    rig.advance_secs(WITHIN_SECS);
     assert!(rig.drain(successor).is_empty());
     assert_eq!(rig.broker.dispatcher.timers.deadline(), None);
 }
@@ -137,12 +137,15 @@ fn a_full_store_delays_a_state_only_for_the_queues_in_it() {
 
 #[test]
 fn only_a_state_of_high_priority_uses_the_reserve_of_a_full_disk() {
-    for (bridge, queued) in [("$bridge/dc", 0), ("$bridge/dc:high", 1)] {
+    for (bridge, queued) in [("$bridge/dc", 1), ("$bridge/dc:high", 2)] {
         let mut rig = Rig::new();
         expect(&mut rig, &[device("a")]);
         let conn = rig.connect_with(bridge, |request| request.kind = SessionKind::Bridge);
         rig.subscribe(conn, "alive/#", Qos::AtLeastOnce);
         rig.lose(conn);
+        // A queue that is nearly empty may always use the reserve.
+        let camera = rig.transient("camera");
+        rig.publish(camera, "alive/camera", &"x".repeat(300_000), Qos::AtLeastOnce, 1);
 
         rig.fill_disk(100);
         rig.advance_secs(WITHIN_SECS);
@@ -150,6 +153,6 @@ fn only_a_state_of_high_priority_uses_the_reserve_of_a_full_disk() {
 
         rig.fill_disk(10);
         rig.advance_secs(RETRY_SECS);
-        assert_eq!(rig.queue(bridge).messages, 1);
+        assert_eq!(rig.queue(bridge).messages, 2);
     }
 }

@@ -47,7 +47,8 @@ export function overdueDevices(overdue) {
   const row = (/** @type {OverdueDevice} */ one) => h('li', {},
     h('span', { class: 'dot warn' }),
     h('div', {},
-      h('a', { href: link('device', one.name) }, one.name), ` has been overdue for ${duration(one.overdue_ms)}.`,
+      h('a', { href: link('device', one.name) }, one.name),
+      `${one.shares_name && one.filter ? ` (${one.filter})` : ''} has been overdue for ${duration(one.overdue_ms)}.`,
       h('small', {}, `It must publish${one.filter ? ` on ${one.filter}` : ''} at least every ${duration(one.within_ms)}.`)));
   const unlisted = overdue.count - overdue.devices.length;
   return section('overdue', 'Overdue',
