@@ -18,6 +18,8 @@ const PROBE: &str = "probe";
 const PROBE_PAUSE: Duration = Duration::from_millis(100);
 
 pub fn paste_during_an_outage(recipe: &Recipe, uplink: Uplink) {
+    // The Wi-Fi of this site is its loopback interface.
+    let recipe = &Recipe { block: recipe.block.replace("\"wlan0\"", "\"lo\""), ..recipe.clone() };
     let mut site = Site::start(&recipe.block, uplink);
     let commands = recipe::for_commands();
     if recipe.block != commands.block {
