@@ -87,7 +87,7 @@ struct Office {
 }
 
 impl Office {
-    /// Waits until all places name exactly the `dead`, which are sorted.
+    /// Waits until the gateway and the state topics name exactly the `dead`, which are sorted.
     fn await_dead(&mut self, gateway: &Gateway, dead: &[&str], alive: &[&str]) {
         await_overdue(gateway, dead);
         let alert = gateway.run(&["status", "--alert", "overdue=1"]);
@@ -106,11 +106,14 @@ impl Office {
                 *states += &message.text();
             }
         }
+    }
 
+    /// Waits until the fleet's list names the `dead`. While others are overdue, a change takes up to a minute.
+    fn await_fleet(&self, gateway: &Gateway, dead: &[&str]) {
         let url = format!("mqtt://{}", self.central.address());
         let fleet =
             |flags: &[&str]| run_program(&[&["fleet", "--url", &url], flags].concat(), gateway.folder());
-        eventually("the fleet's list", PATIENCE, || {
+        eventually("the fleet's list", PATIENCE + Duration::from_secs(60), || {
             let list = unwrapped(&fleet(&[]).output);
             let is_current = list.contains(&format!("shop has {} overdue device", dead.len()));
             (is_current && dead.iter().all(|name| list.contains(name))).then_some(()).ok_or(list)
@@ -141,6 +144,7 @@ fn the_head_office_learns_of_each_dead_sensor_through_a_kill_of_the_gateway() {
     let powered = Arc::new(Mutex::new(BTreeMap::from(sensors)));
     run_sensors(gateway.address(), Arc::downgrade(&powered));
     office.await_dead(&gateway, &[looping, never], &[before, during, well]);
+    office.await_fleet(&gateway, &[looping, never]);
 
     powered.lock().unwrap().remove(before);
     office.await_dead(&gateway, &[before, looping, never], &[during, well]);
@@ -155,6 +159,7 @@ fn the_head_office_learns_of_each_dead_sensor_through_a_kill_of_the_gateway() {
 
     powered.lock().unwrap().insert(before, "temp");
     office.await_dead(&gateway, &[during, looping, never], &[before, well]);
+    office.await_fleet(&gateway, &[during, looping, never]);
     assert_eq!(all.map(|name| office.states[name].as_str()), ["101", "10", "0", "0", "1"]);
 }
 

@@ -11,8 +11,8 @@
 //! fields empty. 0.16.0 knows only the first kind, and reads its whole tail as the topic. So each version finds
 //! the states that the other one has written.
 //!
-//! A row has the state topic so that a start can delete the state of a device that was removed meanwhile. It has
-//! the filter so that a start can tell whose state it is, even if the rules have changed.
+//! A row has the state topic so that a start can delete the state of a device that was removed meanwhile. That
+//! of a hub's sensor has the filter, so that a start can tell whose state it is even if the rules have changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

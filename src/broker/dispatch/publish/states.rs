@@ -3,6 +3,9 @@
 //! A state is retained at once, and delivered at once wherever there is room. Only a queue that had none gets the
 //! latest state later, once. It leaves the reserve of a full disk to alarms, unless it has high priority itself.
 //!
+//! A state that replaces another is always retained. A topic's first one needs room, so on a full disk it may be
+//! delivered first, and retained later.
+//!
 //! A bridge that forwards the topic with RETAIN is left to the [retained sync](crate::retained), which resends the
 //! value anyway.
 //!
@@ -20,6 +23,10 @@ use crate::queue::QueueRef;
 use crate::queue::overflow::OverflowOutcome;
 use crate::router::{Route, Sink};
 
+/// What a topic's first state takes in the store, in multiples of the message's size: the retained message, the
+/// device's row, a row of the retained sync, and pages that are half full.
+const FIRST_STATE_SIZES: u64 = 6;
+
 /// A queue that had no room for a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MissedQueue {
@@ -35,7 +42,35 @@ impl MissedQueue {
 }
 
 impl Dispatcher {
-    /// Retains and delivers a state. Returns the queues that had no room for it.
+    /// Whether the disk has room to retain a state. If it has, the caller must retain the state now.
+    pub(crate) fn admit_retained_state(&mut self, message: &Message) -> bool {
+        let (routes, treatment) = self.route_state(message);
+        if treatment.in_memory || self.retained.get(message.topic()).is_some() {
+            return true;
+        }
+
+        let plan = self.plan_state(message, &routes, treatment);
+        let is_urgent = self.claim_of(message, treatment, MessageOrigin::State, &plan).is_urgent;
+        self.disk.admit_first_state(
+            FIRST_STATE_SIZES * u64::from(message.size()),
+            is_urgent,
+            &mut self.journal,
+        )
+    }
+
+    /// Retains a state that has been delivered before.
+    pub(crate) fn retain_state(&mut self, message: &Message, now: Now) {
+        let (routes, rule_index) = self.router.route_and_rule(message.topic());
+        let with_id = self.ids.for_routes(message, &routes, &self.sessions, &self.groups);
+        let message = with_id.as_ref().unwrap_or(message);
+
+        let retention = self.retain(message, rule_index, MessageOrigin::State, now);
+        if retention.is_ok_and(|retention| !retention.lacks_room) && self.retained.has_bridges() {
+            self.note_retained(message, MessageOrigin::State, &[], now);
+        }
+    }
+
+    /// Delivers a state, and retains it if it has RETAIN. Returns the queues that had no room for it.
     pub(crate) fn publish_state(&mut self, message: &Message, now: Now) -> Box<[MissedQueue]> {
         let (routes, treatment) = self.route_state(message);
         let plan = self.plan_state(message, &routes, treatment);

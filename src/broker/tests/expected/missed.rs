@@ -1,6 +1,7 @@
 //! States that find no room in a queue or on the disk.
 
 use tidegate_model::expected::MISSED_QUEUES_MAX;
+use tidegate_model::storage::Room;
 use tidegate_model::{Capacity, Overflow, QueueLimits};
 
 use super::*;
@@ -123,6 +124,9 @@ fn a_full_store_delays_a_state_only_for_the_queues_in_it() {
     let stored = watcher(&mut rig);
     let panel = rig.transient("panel");
     rig.subscribe(panel, "alive/#", Qos::AtLeastOnce);
+    let device = rig.transient("a");
+    rig.publish(device, "t", "x", Qos::AtMostOnce, 0);
+    assert_eq!([rig.drain(stored), rig.drain(panel)], [["1"], ["1"]]);
 
     rig.broker.store_event(StoreEvent::Capacity(Capacity::Full), rig.now());
     rig.advance_secs(WITHIN_SECS);
@@ -154,5 +158,42 @@ fn only_a_state_of_high_priority_uses_the_reserve_of_a_full_disk() {
         rig.fill_disk(10);
         rig.advance_secs(RETRY_SECS);
         assert_eq!(rig.queue(bridge).messages, 2);
+    }
+}
+
+/// A gateway with a full disk, at which these devices have never published, and a panel that has got their states.
+fn first_states_on_a_full_disk(devices: &[ExpectedDevice]) -> (Rig, ConnId) {
+    let mut rig = Rig::new();
+    let panel = rig.transient("panel");
+    rig.subscribe(panel, "alive/#", Qos::AtLeastOnce);
+    expect(&mut rig, devices);
+
+    let room = Room { used: 100 << 20, total: 100 << 20, reserve: 16 << 10 };
+    rig.broker.store_event(StoreEvent::Room(None, Some(room)), rig.now());
+    rig.advance_secs(WITHIN_SECS);
+    assert_eq!(rig.drain(panel).len(), devices.len());
+    (rig, panel)
+}
+
+fn retained_states(rig: &Rig, devices: &[ExpectedDevice]) -> usize {
+    devices.iter().filter(|device| state(rig, &format!("alive/{}", device.name)).is_some()).count()
+}
+
+#[test]
+fn first_states_beyond_their_part_of_the_reserve_are_delivered_once_and_retained_later() {
+    let devices = Vec::from_iter((0..100).map(|number| device(&format!("d{number}"))));
+    for is_killed in [false, true] {
+        let (mut rig, panel) = first_states_on_a_full_disk(&devices);
+        assert!((1..50).contains(&retained_states(&rig, &devices)));
+
+        if is_killed {
+            rig.kill_and_restart(1);
+            expect(&mut rig, &devices);
+        } else {
+            rig.fill_disk(10);
+            rig.advance_secs(60);
+            assert!(rig.drain(panel).is_empty());
+        }
+        assert_eq!(retained_states(&rig, &devices), devices.len());
     }
 }
