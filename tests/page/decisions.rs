@@ -50,7 +50,7 @@ fn an_exceeded_budget_holds_normal_priority_back_also_before_its_pack_is_due() {
 
     go(&mut browser, "bridge/dc");
     shows(&mut browser, "Held back\nNormal and low priority");
-    device.publish_all(vec![Message::new("picture", "x", 1); 2], 2).unwrap();
+    device.publish_all(vec![Message::new("picture", Random(9).bytes(100_000), 1); 2], 2).unwrap();
     shows(&mut browser, "Held back\nNormal and low priority, for ");
     assert!(gateway.run(&["status"]).output.contains("Only high priority is sent."));
 }

@@ -71,7 +71,7 @@ fn a_queue_leads_to_its_worker_which_shows_all_that_it_holds() {
         "alarms\nQoS",
         "jobs\nNamed queue\n3 in flight",
         "news\nDurable subscription dsub/audit\n4 in flight",
-        "1 open transaction\nPublishes 2 messages, acknowledges 1",
+        "1 open transaction\nPublishes 2 messages, acknowledges or rejects 1",
     ] {
         shows(&mut browser, part);
     }
@@ -83,7 +83,10 @@ fn a_queue_leads_to_its_worker_which_shows_all_that_it_holds() {
     shows(&mut browser, "1 found");
     for view in ["queues", "overview"] {
         go(&mut browser, view);
-        shows(&mut browser, "1 prepared transaction\norder-4711\nPublishes 1 message, acknowledges 0");
+        shows(
+            &mut browser,
+            "1 prepared transaction\norder-4711\nPublishes 1 message, acknowledges or rejects 0",
+        );
     }
     assert!(browser.complaints.is_empty(), "{:?}", browser.complaints);
 }
@@ -105,7 +108,7 @@ fn the_commands_tell_of_a_worker_what_the_web_ui_does() {
         "6 messages are queued in its durable subscriptions. It holds 7 messages in flight",
         "$queue/jobs (named queue), 3 in flight",
         "news (durable, dsub/audit), 4 in flight",
-        "open: publishes 2 messages, acknowledges 1",
+        "open: publishes 2 messages, acknowledges or rejects 1",
     ];
     for (command, parts) in [
         (format!("why {id}").as_str(), &of_printer[..]),

@@ -76,7 +76,7 @@ export const queueLabel = (name) => name.replace(/^\$(bridge|client|share)\//, '
 
 /** What a commit does. @param {import('./types.js').Transaction} transaction */
 export const transactionText = ({ publishes, settles }) =>
-  `Publishes ${counted(publishes, 'message')}, acknowledges ${number(settles)}`;
+  `Publishes ${counted(publishes, 'message')}, acknowledges or rejects ${number(settles)}`;
 
 /** The gateway sends only the beginning of a payload. @param {{ bytes: number, text?: string | null, hex?: string }} message */
 export function payload({ bytes, text, hex }) {

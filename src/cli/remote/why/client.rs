@@ -159,7 +159,7 @@ fn subscription(one: &Subscription) -> String {
 }
 
 fn transaction(open: &OpenTransaction) -> String {
-    format!("open: publishes {}, acknowledges {}", messages(open.publishes), grouped(open.settles))
+    format!("open: publishes {}, acknowledges or rejects {}", messages(open.publishes), grouped(open.settles))
 }
 
 /// The count is a lower bound, because the messages of a fast client are only sampled.
