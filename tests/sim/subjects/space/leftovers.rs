@@ -183,7 +183,7 @@ impl Site {
     /// Publishes a message until it is accepted, at most `tries` times. Returns whether it was.
     fn publish(&mut self, topic: &str, tries: u32) -> bool {
         let noise_bytes =
-            if self.scene.text_topics.contains(&topic) { PAYLOAD_BYTES / 2 - 500 } else { PAYLOAD_BYTES };
+            if self.scene.text_topics.contains(&topic) { PAYLOAD_BYTES * 9 / 25 } else { PAYLOAD_BYTES };
         let mut payload = self.random.bytes(noise_bytes);
         payload.resize(PAYLOAD_BYTES, b' ');
         (0..tries).any(|_| {
@@ -388,6 +388,7 @@ fn link(name: &str, filters: &[&str]) -> LinkSession {
         keep_qos0: None,
         best_effort: None,
         sends_ids: false,
+        needs_unmetered: false,
     }
 }
 
