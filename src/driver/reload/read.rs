@@ -46,7 +46,7 @@ impl Running {
         };
         let loader = Loader { load: &**load, check: &check };
         let mut accepted = match scope {
-            ReloadScope::All => loader.accept(load(&Texts::default()).and_then(within_budget), in_force)?,
+            ReloadScope::All => loader.accept(self.load_on_disk(), in_force)?,
             ReloadScope::Users => loader.accept_users(in_force)?,
         };
 
@@ -62,6 +62,19 @@ impl Running {
         needs_restart_keys.retain(|key| Reload::is_restart_key(key, &needs_restart));
         let expected = loaded.settings.expected_devices(access);
         Ok(Reread { accepted, expected, needs_restart, needs_restart_keys, has_mistake })
+    }
+
+    /// The configuration on disk, unless its memory sum exceeds its budget, or no start could open one of its new
+    /// listeners. That would replace a copy on which the gateway starts by one on which it does not.
+    fn load_on_disk(&self) -> Result<Loaded, SettingsError> {
+        let loaded = (self.reload.load)(&Texts::default())?;
+        if let Some(error) = loaded.over_budget {
+            return Err(error);
+        }
+        if loaded.settings.listeners != self.started_with.listeners {
+            (self.reload.check_listeners)(&loaded.settings)?;
+        }
+        Ok(loaded)
     }
 
     fn needs_restart(&self, new: &Settings) -> Vec<String> {
@@ -106,13 +119,5 @@ impl Running {
             ListenerAccess { name: open.access().name, ..same.unwrap_or(open).access() }
         })
         .collect()
-    }
-}
-
-/// Refuses a configuration whose memory sum exceeds its budget.
-fn within_budget(loaded: Loaded) -> Result<Loaded, SettingsError> {
-    match loaded.over_budget {
-        Some(error) => Err(error),
-        None => Ok(loaded),
     }
 }

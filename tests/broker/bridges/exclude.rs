@@ -123,13 +123,21 @@ fn a_move_makes_the_bridge_retry_at_once() {
 }
 
 #[test]
-fn a_reload_names_a_filter_that_a_later_list_lacks_and_in_filters_that_overlap() {
-    let gateway = GatewayOptions::new().config(&excluding(&link(nowhere(), &["#"]), "'camera/#'")).start();
-    let later = "[[bridge]]\nname = 'central'\nexclude = ['debug/#']\nin = [{ filter = 'a/#', qos = 0 }, { filter = 'a/b' }]";
+fn a_later_list_adds_its_filters_to_those_of_the_main_file() {
+    let central = Gateway::start();
+    let mut reader = Login::fresh(Version::V5, "reader").open(central.address()).unwrap();
+    reader.subscribe("+/door", 1).unwrap();
+    let gateway =
+        GatewayOptions::new().config(&excluding(&link(central.address(), &["#"]), "'camera/#'")).start();
+    let mut door = Login::fresh(Version::V5, "door").open(gateway.address()).unwrap();
+    door.publish(&Message::retained("camera/door", "an earlier picture", 1)).unwrap();
+
     std::fs::create_dir(gateway.folder().join("conf.d")).unwrap();
+    let later = "[[bridge]]\nname = 'central'\nexclude = ['debug/#']\n";
     std::fs::write(gateway.folder().join("conf.d/later.toml"), later).unwrap();
-    let reloaded = gateway.run(&["reload"]);
-    let is_named =
-        ["\"camera/#\"", "\"a/#\"", "\"a/b\""].iter().all(|filter| reloaded.output.contains(filter));
-    assert!(reloaded.status.success() && is_named, "{reloaded:?}");
+    crate::broker::access::reload(&gateway);
+    for topic in ["camera/door", "debug/door", "state/door"] {
+        door.publish(&Message::new(topic, "x", 1)).unwrap();
+    }
+    assert_eq!(reader.message().unwrap().topic, "state/door");
 }

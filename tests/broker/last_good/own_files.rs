@@ -99,6 +99,22 @@ fn a_start_finds_the_copy_in_the_data_folder_that_a_file_of_conf_d_names() {
 }
 
 #[test]
+fn a_reload_keeps_listeners_out_of_the_copy_with_which_no_start_would_succeed() {
+    let machine = Machine::new("tidegate.toml", "STATE_DIRECTORY");
+    machine.write("tidegate.toml", &machine.toml());
+    let gateway = machine.start();
+    let with_tls =
+        machine.toml().replace("mqtt:", "mqtts:") + "cert_file = 'none.pem'\nkey_file = 'none.key'\n";
+    machine.write("tidegate.toml", &with_tls);
+    let (code, said) = machine.ask("reload");
+    assert!(code == Some(2) && said.contains("none.pem"), "{said}");
+
+    drop(gateway);
+    let _gateway = machine.start();
+    assert_eq!(machine.may_publish(), [true; 2]);
+}
+
+#[test]
 fn a_mosquitto_conf_gets_no_copy_and_its_mistakes_block_no_revocation() {
     let machine = Machine::new("mosquitto.conf", "STATE_DIRECTORY");
     let [passwords, acl] = ["passwords", "acl"].map(|name| machine.path(name).display().to_string());

@@ -115,6 +115,24 @@ fn a_bad_new_certificate_keeps_the_old_one_and_the_log_names_the_file() {
 }
 
 #[test]
+fn a_bad_new_certificate_blocks_no_crl_of_its_listener() {
+    let world = World::with(GatewayOptions::new().expect_error("the configuration was not reloaded"));
+    let own = ["device-7", "device-8"].map(|name| world.ca.sign(name, world.folder()));
+    let [good, bad] =
+        own.each_ref().map(|own| Tunnel::to(Far::Tls(world.mutual, world.ca.client(Some(own)))));
+    let open = |client: &str, tunnel: &Tunnel| Login::fresh(Version::V5, client).open(tunnel.address());
+    let mut stolen = open("stolen", &bad).unwrap();
+
+    std::fs::write(world.folder().join("server.pem"), "not a certificate").unwrap();
+    world.ca.revoke(&[own[1].0.as_path()], VALID_UNTIL, &world.folder().join("clients.crl"));
+    world.gateway.signal_reload();
+    world.gateway.await_line(&["was not reloaded", "server.pem"]);
+
+    assert!(open("bad", &bad).is_err() && stolen.ping().is_err());
+    open("good", &good).unwrap().ping().unwrap();
+}
+
+#[test]
 fn a_renewed_certificate_is_taken_up_without_a_reload() {
     let world = World::with(GatewayOptions::new());
     let successor = crate::harness::Ca::new("the next authority");
