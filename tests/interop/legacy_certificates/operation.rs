@@ -84,10 +84,10 @@ fn a_session_ends_with_the_certificate_the_crl_or_the_root_and_the_log_says_whic
     let mut gateway = files.gateway(&[(mqtts(port), &keys)]).standby().prepare();
     gateway.start_with_date(0);
     let modern = request("valve").with(pki::NO_CA).by(&ca);
-    for (lifetime, years_later, said) in [
-        (2, 2, "its certificate has expired"),
-        (9, 4, "the CRL of its CA is outdated"),
-        (9, 6, "its root CA has expired"),
+    for (lifetime, years_later, of_modern, said) in [
+        (2, 2, Some(Resumed), "its certificate has expired"),
+        (9, 4, Some(Resumed), "the CRL of its CA is outdated"),
+        (9, 6, None, "its root CA has expired"),
     ] {
         let old = request("pump").during(year..year + lifetime).by(&ca);
         for version in VERSIONS {
@@ -96,7 +96,7 @@ fn a_session_ends_with_the_certificate_the_crl_or_the_root_and_the_log_says_whic
             gateway.shift_date(0);
             assert_eq!([both(), both()], [[Some(Full); 2], [Some(Resumed); 2]]);
             gateway.shift_date(years_later * YEAR_SECS);
-            assert_eq!(both(), [None, Some(Resumed)], "{said}");
+            assert_eq!(both(), [None, of_modern], "{said}");
         }
         gateway.await_line(&[said]);
     }
