@@ -296,7 +296,8 @@ fn is_plain_exception(allow: &str, deny: &str) -> bool {
 fn a_deny_that_is_moved_as_advised_has_an_effect_and_spares_its_exceptions() {
     let mut moves = 0;
     let mut moved_exceptions = 0;
-    for seed in 0..SEEDS {
+    // Only about one ACL in a hundred has an exception that moves.
+    for seed in 0..2 * SEEDS {
         let acl = Drawn::new(seed);
         for found in acl.found() {
             let Some(deny) = found.deny.as_ref().filter(|deny| deny.is_movable) else { continue };
