@@ -9,6 +9,7 @@ use super::world::World;
 use super::{FIXED, run_all};
 use crate::kit::mqtt::{self, Packet};
 use crate::kit::net::Socket;
+use crate::kit::net::interfaces::SIM;
 use crate::kit::scripted::Protocol;
 use crate::kit::{CheckResult, SECOND};
 
@@ -40,12 +41,15 @@ impl World {
     pub fn check_first_sends(&mut self) -> CheckResult {
         let Some(encoded) = self.net.encoded.as_mut().map(std::mem::take) else { return Ok(()) };
         for (host, socket, bytes) in encoded {
-            let Some(age_max) =
-                self.setup.sites.iter().find(|site| site.host == host).and_then(|site| site.age_max)
-            else {
-                continue;
-            };
-            for number in self.numbers_in(socket, bytes) {
+            let Some(site) = self.setup.sites.iter().position(|site| site.host == host) else { continue };
+            let length = bytes.len() as u64;
+            let numbers = self.numbers_in(socket, bytes);
+            if self.net.interface_of(socket) == Some(SIM) {
+                self.check_metered_send(site, &numbers, length)?;
+            }
+
+            let Some(age_max) = self.setup.sites[site].age_max else { continue };
+            for number in numbers {
                 if self.first_sends.sent.insert(number) {
                     self.check_first_send(number, age_max * SECOND)?;
                 }

@@ -70,6 +70,8 @@ impl World {
                 (message.site == index
                     && !matches!(message.kind, Kind::Command | Kind::Expiring)
                     && !message.has_crossed)
+                    // uplinks.md: what waits for an unmetered link is no problem.
+                    && !self.setup.sites[index].holds(&message.topic)
                     && message.sent_at.is_some_and(|at| since_start.contains(&at))
                     && message.acknowledged_at.is_some_and(|at| since_start.contains(&at))
             };

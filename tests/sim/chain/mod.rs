@@ -2,7 +2,7 @@
 //! `../README.md`.
 //!
 //! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`,
-//! `unpacker`, `exclude`, `no_room`, `flow`). Then all is healthy, and `checks` compares what has arrived with
+//! `unpacker`, `exclude`, `no_room`, `flow`, `links`). Then all is healthy, and `checks` compares what has arrived with
 //! what was promised (`model`, `ends`, `values`, `waits`, `ages`) and with what was counted (`ledgers`).
 
 mod ages;
@@ -14,6 +14,7 @@ mod exclude;
 mod faults;
 mod flow;
 mod ledgers;
+mod links;
 mod model;
 mod no_room;
 mod pack_off;
@@ -47,6 +48,7 @@ impl World {
         let mut excluder = Excluder::new(seed);
         let mut setpoints = Random(seed ^ (23 << 32));
         let mut without_room = Random(seed ^ (37 << 32));
+        let mut links = Random(seed ^ (62 << 32));
         let raises = self.draw_raises(&mut Random(seed ^ (41 << 32)));
         self.warm_up()?;
         // A run with a few frequent kinds of fault finds more than one with all kinds, each rare.
@@ -69,6 +71,7 @@ impl World {
             let longest = *self.random.pick(&[20_000, 200_000, SECOND]);
             let delay = self.random.below(longest);
             self.run(delay)?;
+            self.change_links(&mut links)?;
             if self.random.one_in(one_in) || second + 1 == SECONDS {
                 let fault = *self.random.pick(&faults);
                 healthy_at = healthy_at.max(self.net.now + self.inject(fault) + SECOND);
@@ -89,6 +92,7 @@ impl World {
             broker.loses_packs = None;
         }
         trace(self.net.now, "world", format_args!("all is healthy"));
+        self.reach_harbour(&mut links);
         self.lift_budgets()?;
         self.check_drain()?;
         self.check_fresh_messages()?;

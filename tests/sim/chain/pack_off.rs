@@ -18,6 +18,7 @@ pub fn world(behaviour: Behaviour) -> World {
     let site = SiteSetup {
         nat: None,
         budget: None,
+        links: None,
         age_max: None,
         retained_max: None,
         has_inbox_bytes_max: false,

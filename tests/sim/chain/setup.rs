@@ -1,5 +1,6 @@
 //! What a seed draws before a run: the machines, their behaviour, and the features of each bridge.
 
+use super::links::Links;
 use super::no_room::{DISPLAY_BYTES, INBOX_BYTES};
 use crate::kit::Random;
 use crate::kit::SECOND;
@@ -53,6 +54,8 @@ pub struct SiteSetup {
     pub retained_max: Option<u64>,
     /// The queue of the device that gets commands has a `bytes_max`, which some commands exceed.
     pub has_inbox_bytes_max: bool,
+    /// Set if it changes between a Wi-Fi and a SIM.
+    pub links: Option<Links>,
 }
 
 /// How a bridge uses the central brokers.
@@ -212,7 +215,9 @@ impl Setup {
         if !bridge.exclude.is_empty() {
             lines.push(format!("exclude = {:?}", bridge.exclude));
         }
-        lines.extend(site.budget.map(|megabytes| format!("budget = {{ bytes = \"{megabytes}MB\" }}")));
+        let prices = site.links.map(|links| links.budget_keys()).unwrap_or_default();
+        lines
+            .extend(site.budget.map(|megabytes| format!("budget = {{ bytes = \"{megabytes}MB\"{prices} }}")));
         let numbers = [
             ("window", bridge.window),
             ("rate_max", bridge.rate_max),
@@ -256,6 +261,7 @@ impl Setup {
         };
         ["sensors", "state", "alarms", "logs", "events"].map(|branch| {
             let priority = match branch {
+                _ if self.sites[index].holds(branch) => "low",
                 "alarms" if bridge.priorities => "high",
                 "logs" if bridge.priorities => "low",
                 _ => "normal",
@@ -314,6 +320,7 @@ impl Setup {
             ("bytes_max for commands", site.has_inbox_bytes_max),
             ("bytes_max at the unpacker", self.has_display),
             ("budget", site.budget.is_some()),
+            ("two links", site.links.is_some()),
             ("failover", bridge.brokers == Brokers::Failover),
             ("sharding", matches!(bridge.brokers, Brokers::Sharded(_))),
             ("pack", bridge.pack.is_some()),
@@ -345,7 +352,13 @@ impl SiteSetup {
             age_max: None,
             retained_max: None,
             has_inbox_bytes_max: false,
+            links: None,
         }
+    }
+
+    /// Whether the messages on this local topic wait for the Wi-Fi.
+    pub fn holds(&self, topic: &str) -> bool {
+        self.links.is_some_and(|links| links.holds(topic))
     }
 
     /// In microseconds.

@@ -15,6 +15,7 @@ use super::waits::Wait;
 use crate::kit::client::{Client, Seen};
 use crate::kit::gateway::{self, Clock, Gateway};
 use crate::kit::mqtt::Publish;
+use crate::kit::net::interfaces::{Handover, WIFI};
 use crate::kit::net::{Host, Net, THIN};
 use crate::kit::scripted::{Outcome, Scripted};
 use crate::kit::{CheckResult, Random, Tally};
@@ -84,6 +85,8 @@ pub struct Site {
     pub ended_at: u64,
     /// QoS 0 messages of this connection that no later acknowledgement has confirmed.
     pub unconfirmed: Vec<usize>,
+    /// The bytes of messages that it may still send over its SIM. `None`: any number.
+    pub metered_bytes_left: Option<u64>,
 }
 
 pub struct World {
@@ -134,6 +137,7 @@ impl World {
         if no_room::may_be_drawn(seed) {
             setup.draw_lack_of_room(&mut Random(seed ^ (31 << 32)));
         }
+        setup.draw_links(seed);
         let has_clean_consumer = !SEEDS_BEFORE_BUDGETS.contains(&seed) && Random(seed ^ (77 << 32)).one_in(2);
         let flow = Flow::draw(seed, &setup);
         Self { has_clean_consumer, flow, ..Self::with(setup, random, later) }
@@ -163,7 +167,8 @@ impl World {
             has_clean_consumer: false,
             was_unsubscribed: false,
         };
-        world.net.encoded = setup.sites.iter().any(|site| site.age_max.is_some()).then(Vec::new);
+        let is_checked = setup.sites.iter().any(|site| site.age_max.is_some() || site.links.is_some());
+        world.net.encoded = is_checked.then(Vec::new);
         for index in 0..setup.sites.len() {
             world.add_site(index);
         }
@@ -198,6 +203,10 @@ impl World {
             self.tally.count(feature, 1);
         }
         self.net.add_uplink(site.host, site.shape);
+        if let Some(links) = site.links {
+            self.net.set_route(site.host, WIFI, Handover::Stay);
+            self.net.set_wifi_free(site.host, links.is_priced);
+        }
         if let Some(secs) = site.nat {
             self.net.add_nat(site.host, secs * SECOND);
         }
@@ -228,6 +237,7 @@ impl World {
             list_changed_at: None,
             ended_at: 0,
             unconfirmed: Vec::new(),
+            metered_bytes_left: self.metered_bytes_max(index),
         });
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Receive buffers have no bound, and TCP loses nothing on a connection that lives.
 
+pub mod interfaces;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{NEVER, SECOND};
@@ -81,6 +83,8 @@ struct Connection {
     hosts: [Host; 2],
     /// The host whose uplink it crosses.
     uplink: Option<Host>,
+    /// The interface by which its packets leave that host, if that is known.
+    interface: Option<&'static str>,
     shape: Shape,
     open_at: u64,
     is_refused: bool,
@@ -99,6 +103,9 @@ struct Uplink {
     black_hole_until: u64,
     /// A NAT forgets a connection that is silent for longer.
     nat_micros: u64,
+    /// The interface of new connections. `None`: the host has one link, and knows no routes.
+    interface: Option<&'static str>,
+    is_wifi_free: bool,
 }
 
 /// All connections, and the time.
@@ -127,7 +134,10 @@ pub struct Net {
 impl Net {
     /// From now on, connections from `host` to others cross an uplink.
     pub fn add_uplink(&mut self, host: Host, shape: Shape) {
-        self.uplinks.insert(host, Uplink { shape, black_hole_until: 0, nat_micros: NEVER });
+        self.uplinks.insert(
+            host,
+            Uplink { shape, black_hole_until: 0, nat_micros: NEVER, interface: None, is_wifi_free: false },
+        );
     }
 
     /// A NAT on the uplink of `host` forgets connections that are silent for longer than `micros`.
@@ -158,6 +168,7 @@ impl Net {
         let connection = Connection {
             hosts: [from, to],
             uplink: uplink.map(|_| from),
+            interface: uplink.and_then(|uplink| uplink.interface),
             shape,
             open_at,
             is_refused: failure.is_some()
@@ -178,10 +189,13 @@ impl Net {
         socket
     }
 
-    /// Counts IP bytes from this end and to it.
+    /// Counts IP bytes from this end and to it, unless they are free.
     fn carry(&mut self, socket: Socket, [from, to]: [u64; 2]) {
         let connection = self.connections.get_mut(&socket.connection).unwrap();
         let Some(host) = connection.uplink else { return };
+        if self.uplinks[host].is_wifi_free && connection.interface == Some(interfaces::WIFI) {
+            return;
+        }
         connection.wire_bytes[socket.side] += from;
         connection.wire_bytes[1 - socket.side] += to;
         *self.carried.entry(host).or_default() += from + to;
@@ -346,8 +360,13 @@ impl Net {
         let now = self.now;
         let uplink = self.uplinks.get_mut(host).unwrap();
         uplink.black_hole_until = uplink.black_hole_until.max(now + micros);
-        let delay = if forgets { NEVER } else { micros };
-        for connection in self.connections.values_mut().filter(|crossing| crossing.uplink == Some(host)) {
+        self.stall(if forgets { NEVER } else { micros }, |crossing| crossing.uplink == Some(host));
+    }
+
+    /// Delays all that is on the connections that `is_hit` accepts, or is written to them meanwhile.
+    fn stall(&mut self, delay: u64, is_hit: impl Fn(&Connection) -> bool) {
+        let now = self.now;
+        for connection in self.connections.values_mut().filter(|one| is_hit(one)) {
             connection.stalled_until = connection.stalled_until.max(now + delay);
             for (pipe, reader) in connection.pipes.iter_mut().zip(connection.hosts) {
                 let in_flight = pipe.segments.iter_mut().map(|(at, _)| at).chain(&mut pipe.ends_at);
