@@ -27,6 +27,7 @@ mod sharding;
 mod stops;
 mod threads;
 mod tokens;
+mod uplinks;
 mod usage;
 
 use std::io::Write;

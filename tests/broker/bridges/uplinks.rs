@@ -1,0 +1,137 @@
+//! A real gateway that follows its network, and knows the price of its interface.
+
+use std::env;
+use std::process::Command;
+
+use serde_json::Value;
+
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, needs};
+
+/// Set for a test that runs again in a network namespace of its own.
+const OWN_NETWORK: &str = "TIDEGATE_TEST_OWN_NETWORK";
+
+fn bridge(upstream: &Gateway, keys: &str) -> String {
+    format!(
+        "[[bridge]]\nname = \"central\"\nurl = \"mqtt://{}\"\nclient_id = \"gateway\"\nkeep_alive = \"1h\"\n{keys}\n\
+         [[bridge.out]]\nfilter = \"plant/#\"\n[[bridge.out]]\nfilter = \"plant/picture\"\npriority = \"low\"",
+        upstream.address()
+    )
+}
+
+fn await_link(gateway: &Gateway, what: &str, is_reached: impl Fn(&Value) -> bool) -> Value {
+    gateway.await_status(what, |status| is_reached(&status["links"][0]).then(|| status.clone()))
+}
+
+/// Whether this process has a network that the test may change. If not, `test` has run in another one, or is skipped.
+fn has_own_network(test: &str) -> bool {
+    if env::var_os(OWN_NETWORK).is_some() {
+        return true;
+    }
+    let has_right = || Command::new("unshare").args(["--net", "true"]).status().is_ok_and(|it| it.success());
+    if needs::peer(|| needs::program("ip")).is_none() || needs::root().is_none() {
+        return false;
+    }
+    if !has_right() {
+        needs::lack("it needs the right to make a network namespace");
+        return false;
+    }
+    let mut again = Command::new("unshare");
+    again
+        .arg("--net")
+        .arg(env::current_exe().unwrap())
+        .args(["--include-ignored", test])
+        .env(OWN_NETWORK, "1");
+    let printed = String::from_utf8(again.output().unwrap().stdout).unwrap();
+    assert!(printed.contains("ok. 1 passed"), "{printed}");
+    false
+}
+
+fn ip(line: &str) {
+    let done = Command::new(needs::program("ip").unwrap()).args(line.split(' ')).status().unwrap();
+    assert!(done.success(), "ip {line}");
+}
+
+/// New connections to 127.0.0.1 come from `source`.
+fn come_from(source: &str) {
+    ip(&format!("address add {source}/32 dev lo"));
+    ip(&format!("route replace local 127.0.0.1 dev lo src {source} table local"));
+}
+
+#[test]
+fn pictures_wait_through_a_kill_for_an_unmetered_interface_and_are_no_problem() {
+    let upstream = Gateway::start();
+    let mut central = Login::fresh(Version::V5, "central").open(upstream.address()).unwrap();
+    central.subscribe("plant/#", 1).unwrap();
+    let config =
+        |more: &str| bridge(&upstream, &format!("budget = {{ bytes = \"800kB\", hold_low = true{more} }}"));
+    let mut gateway = GatewayOptions::new().config(&config("")).start();
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    for qos in [0, 1, 1] {
+        device.publish(&Message::new("plant/picture", "x".repeat(400_000), qos)).unwrap();
+    }
+    gateway.kill();
+    gateway.restart();
+
+    let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+    device.publish(&Message::new("plant/level", "1", 1)).unwrap();
+    let status = await_link(&gateway, "the reading has passed", |link| {
+        link["acked"] == 1 && link["queue_messages"] == 3
+    });
+    assert_eq!((&status["bridges"][0]["held"], &status["health"]["state"]), (&3.into(), &"ready".into()));
+    assert!(status["bridges"][0]["oldest_ms"].is_null() && status["links"][0]["queue_oldest_ms"].is_null());
+    let screen = gateway.run(&["status"]).output;
+    assert!(
+        screen.contains("3 messages wait for an unmetered link") && !screen.contains("grant"),
+        "{screen}"
+    );
+
+    std::fs::write(gateway.folder().join("tidegate.toml"), config(", unmetered = [\"lo\"]")).unwrap();
+    gateway.signal_reload();
+    let status = await_link(&gateway, "the pictures have left", |link| link["queue_messages"] == 0);
+    let link = &status["links"][0];
+    assert_eq!(
+        (&link["acked"], &link["interface"], &link["unmetered"]),
+        (&3.into(), &"lo".into(), &true.into())
+    );
+    assert!(link["usage"]["period_bytes"].as_u64() < Some(50_000), "{link}");
+}
+
+#[test]
+fn an_idle_bridge_reconnects_when_its_address_is_gone() {
+    if !has_own_network("an_idle_bridge_reconnects_when_its_address_is_gone") {
+        return;
+    }
+    // With its usual prefix the loopback interface would keep all addresses.
+    for line in ["link set lo up", "address delete 127.0.0.1/8 dev lo", "address add 127.0.0.1/32 dev lo"] {
+        ip(line);
+    }
+    come_from("127.0.1.1");
+    let upstream = Gateway::start();
+    let gateway = GatewayOptions::new().config(&bridge(&upstream, "")).start();
+    await_link(&gateway, "a connection", |link| link["state"] == "up");
+
+    come_from("127.0.2.1");
+    ip("address delete 127.0.1.1/32 dev lo");
+    await_link(&gateway, "a new connection", |link| link["state"] == "up" && link["reconnects"] == 1);
+    gateway.await_line(&["has lost its address or route on lo"]);
+}
+
+#[test]
+fn a_bridge_without_a_route_blames_its_own_network_and_connects_when_one_appears() {
+    if !has_own_network("a_bridge_without_a_route_blames_its_own_network_and_connects_when_one_appears") {
+        return;
+    }
+    for line in ["link set lo up", "address delete 127.0.0.1/8 dev lo", "address add 127.0.0.1/32 dev lo"] {
+        ip(line);
+    }
+    let config = "[[bridge]]\nname = \"central\"\nurl = \"mqtt://127.0.9.1\"\nclient_id = \"gateway\"\n\
+                  backoff_min = \"10m\"\nbackoff_max = \"10m\"\n[[bridge.out]]\nfilter = \"plant/#\"";
+    let gateway = GatewayOptions::new().config(config).start();
+    await_link(&gateway, "a failed attempt", |link| link["state"] == "backoff");
+    let health = gateway.get("/api/v1/overview").1;
+    assert!(health.contains("gateway's own network") && !health.contains("firewall"), "{health}");
+
+    let _central = std::net::TcpListener::bind("0.0.0.0:1883").unwrap();
+    ip("address add 127.0.9.1/32 dev lo");
+    await_link(&gateway, "a login", |link| link["state"] == "handshake");
+}
