@@ -430,6 +430,35 @@ fn a_forgotten_session_and_a_dashboard_that_acknowledges_nothing_give_way_and_ar
 
 #[test]
 #[ignore = "slow"]
+fn a_first_bridge_makes_stalled_sessions_give_way_without_a_restart() {
+    let (central, _) = outage();
+    let settings = [
+        "store.ring=1MiB",
+        "store.disk_max=16MiB",
+        "limits.packet_max=128KiB",
+        "limits.store_queue_max=1MiB",
+    ];
+    let gateway =
+        settings.iter().fold(GatewayOptions::new().config("# no bridge\n"), |all, one| all.set(one)).start();
+    Login::persistent(Version::V5, "laptop")
+        .open(gateway.address())
+        .unwrap()
+        .subscribe("plant/#", 1)
+        .unwrap();
+    let mut device = Device::at(&gateway);
+    device.fill("plant/a", 8000, u64::MAX, || {});
+
+    let url = format!("mqtt://{}", central.address());
+    let bridge =
+        format!("[[bridge]]\nname = 'dc'\nurl = '{url}'\nclient_id = 'g'\nout = [{{ filter = 'plant/#' }}]");
+    std::fs::write(gateway.folder().join("tidegate.toml"), bridge).unwrap();
+    let reloaded = gateway.run(&["reload"]).output;
+    assert!(reloaded.contains("is added") && !reloaded.contains("restart"), "{reloaded}");
+    eventually("room", PATIENCE, || device.is_taken("plant/a", 8000));
+}
+
+#[test]
+#[ignore = "slow"]
 fn sessions_that_share_a_full_disk_are_named_together_and_leave_an_outage_half_of_it_after_a_restart() {
     let (_central, uplink) = outage();
     let mut gateway = options(&uplink, "").set("store.disk_max=16MiB").start();

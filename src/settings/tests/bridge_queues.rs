@@ -21,6 +21,20 @@ fn shown(case: &Case) -> Vec<String> {
 }
 
 #[test]
+fn stalled_sessions_give_way_by_default_only_on_a_site_that_forwards() {
+    let inbound = "bridge = [{ name = 'dc', client_id = 'a', url = 'mqtt://h:1', in = [{ filter = 'c' }] }]";
+    for (text, expected) in [
+        (String::new(), false),
+        (inbound.to_owned(), false),
+        (BRIDGES.to_owned(), true),
+        (format!("{BRIDGES}\n[[unpack]]\nfilter = '+/pack'"), false),
+        (format!("{BRIDGES}\n[store]\nstalled_sessions_give_way = false"), false),
+    ] {
+        assert_eq!(Case::new(&text).settings().limits.stalled_sessions_give_way, expected, "{text}");
+    }
+}
+
+#[test]
 fn each_key_comes_from_the_most_specific_table_in_any_order() {
     let mut tables = [
         "[[bridge_queue]]\nage_max = '7d'",

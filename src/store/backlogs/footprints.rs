@@ -15,7 +15,7 @@ use tidegate_model::{QueueId, Seq, StoreEvent};
 
 use super::{Backlogs, catch_damage};
 use crate::cold::database::catch_panic::guard_pages;
-use crate::cold::segment::{Index, segment_key};
+use crate::cold::segment::{FILL_BYTES, Index, segment_key};
 use crate::cold::write::decode_share;
 use crate::cold::{Cold, SEGMENT_INDEX, SHARE, damaged, redb_error};
 use crate::error::StoreError;
@@ -25,6 +25,8 @@ use crate::state::Shared;
 const CHANGE_DIVISOR: u64 = 64;
 /// The sizes of so many shared blocks of a queue are looked up. Of the later ones, an ever smaller sample is.
 const EXACT_BLOCKS: u64 = 256;
+/// The largest value that shares a page with others.
+const SHARED_PAGE_BYTES_MAX: u64 = 2048;
 
 /// The totals of all files, by which a change is noticed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -158,7 +160,13 @@ fn shared_block_bytes(
     share.map(|(_, bytes)| page_bytes(bytes)).ok_or_else(|| damaged("a shared block's count"))
 }
 
-/// The pages that one stored value of so many bytes takes.
+/// The pages that one stored value of so many bytes takes. Small values share a page, and a larger one has its own,
+/// whose size is a power of two.
 fn page_bytes(bytes: u64) -> u64 {
-    disk_bytes(u32::try_from(bytes).unwrap_or(u32::MAX))
+    let size = u32::try_from(bytes).unwrap_or(u32::MAX);
+    if (SHARED_PAGE_BYTES_MAX + 1..=FILL_BYTES[1] as u64).contains(&bytes) {
+        bytes.next_power_of_two()
+    } else {
+        disk_bytes(size)
+    }
 }

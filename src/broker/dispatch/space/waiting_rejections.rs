@@ -44,6 +44,9 @@ impl WaitingRejections {
     }
 
     pub(crate) fn push(&mut self, rejected: Rejected) {
+        if self.all.is_empty() {
+            self.since = None;
+        }
         self.all.push_back(rejected);
     }
 
