@@ -2,7 +2,7 @@
 
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::config::budget::BudgetConfig;
-use tidegate_bridge::io::has_interface;
+use tidegate_bridge::io::diagnose::has_interface;
 use tidegate_model::Priority;
 
 use super::tunnel::interface_mistake;
