@@ -96,6 +96,8 @@ fn the_reference_holds_every_key_and_its_explanation() {
             .map(str::to_owned),
     );
     found.extend(["bridge.password_command", "bridge.azure_key_file"].map(str::to_owned));
+    // Alternatives of the bridge's keys of the same names.
+    found.extend(["time_property", "id_property", "time_field"].map(|key| format!("bridge.out.{key}")));
     // For several central brokers, and for those that speak STOMP.
     found.extend(["bridge.out.key", "bridge.out.masters", "bridge.virtual_host"].map(str::to_owned));
     let mut known = BTreeSet::new();
