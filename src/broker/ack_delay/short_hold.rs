@@ -13,7 +13,8 @@
 use std::time::Duration;
 
 use tidegate_model::Mono;
-use tidegate_model::storage::BatchId;
+
+use crate::journal::CommitPoint;
 
 /// The longest short hold, however slow the disk is.
 const HOLD_MILLIS_MAX: u16 = 20;
@@ -35,7 +36,7 @@ pub(super) struct CommitTime {
     /// Rounded up, and at most [`HOLD_MILLIS_MAX`]. 0 until the first commit.
     millis: u16,
     /// The batch that is being timed, and when it was submitted.
-    timed: Option<(BatchId, Mono)>,
+    timed: Option<(CommitPoint, Mono)>,
     /// What publishers have waited for consumers since the last timed commit, beyond
     /// [`FREE_LAG_MILLIS_MAX`] for each message.
     waited_millis: u16,
@@ -43,13 +44,13 @@ pub(super) struct CommitTime {
 
 impl CommitTime {
     /// Records that the store was told to write `batch` at once.
-    pub(super) fn on_submit(&mut self, batch: BatchId, now: Mono) {
+    pub(super) fn on_submit(&mut self, batch: CommitPoint, now: Mono) {
         self.timed.get_or_insert((batch, now));
     }
 
-    /// Records that all batches up to `durable` are on disk.
-    pub(super) fn on_receipt(&mut self, durable: BatchId, now: Mono) {
-        let Some((_, submitted)) = self.timed.take_if(|(batch, _)| *batch <= durable) else { return };
+    /// Records a commit, after which `is_durable` says which batches are on disk.
+    pub(super) fn on_receipt(&mut self, is_durable: impl FnOnce(CommitPoint) -> bool, now: Mono) {
+        let Some((_, submitted)) = self.timed.take_if(|(batch, _)| is_durable(*batch)) else { return };
 
         let took_millis = now.0.saturating_sub(submitted.0).div_ceil(1000);
         let millis_max = HOLD_MILLIS_MAX.min(self.millis + 1);
@@ -121,8 +122,8 @@ mod tests {
     }
 
     fn commit(time: &mut CommitTime, millis: u64) {
-        time.on_submit(BatchId(1), at(0));
-        time.on_receipt(BatchId(1), at(millis));
+        time.on_submit(CommitPoint::PAST, at(0));
+        time.on_receipt(|_| true, at(millis));
     }
 
     fn after_commits(millis: &[u64]) -> CommitTime {
@@ -164,8 +165,8 @@ mod tests {
     #[test]
     fn the_receipt_of_an_earlier_batch_times_nothing() {
         let mut time = after_commits(&[10; 12]);
-        time.on_submit(BatchId(3), at(0));
-        time.on_receipt(BatchId(2), at(1));
+        time.on_submit(CommitPoint::PAST, at(0));
+        time.on_receipt(|_| false, at(1));
         assert_eq!(hold_millis(&mut time, 0), Some(10));
     }
 
