@@ -25,8 +25,14 @@ fn quoted_words(text: &str, quote: char) -> impl Iterator<Item = String> {
 
 fn product_codes() -> BTreeSet<String> {
     let mut codes = BTreeSet::new();
-    for file in fs::read_dir(path(SOURCES)).unwrap() {
-        let source = fs::read_to_string(file.unwrap().path()).unwrap();
+    let mut unread = vec![path(SOURCES)];
+    while let Some(next) = unread.pop() {
+        if next.is_dir() {
+            let entries = fs::read_dir(next).unwrap().map(|entry| entry.unwrap().path());
+            unread.extend(entries.filter(|entry| !entry.ends_with("tests.rs")));
+            continue;
+        }
+        let source = fs::read_to_string(next).unwrap();
         let without_tests = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
         codes.extend(quoted_words(without_tests, '"'));
     }

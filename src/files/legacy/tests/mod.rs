@@ -222,16 +222,16 @@ fn a_later_or_outdated_crl_revokes_too() {
 }
 
 #[test]
-fn only_version_1_lapses_with_its_root_or_its_crl() {
+fn a_certificate_lapses_with_its_root_and_one_of_version_1_also_with_its_crl() {
     let ca = request("CA").with(CA).self_signed();
     let old = request("pump").by(&ca);
     let modern = old.request.with(NO_CA).by(&ca);
     let by_root = case("root", &old, &[&ca.request.during(PAST).self_signed()]);
     let by_crl = case("CRL", &old, &[&ca]).crl(ca.crl(PAST, &[]));
-    for case in [by_root, by_crl] {
+    for (case, afterwards) in [(by_root, [true, true]), (by_crl, [true, false])] {
         let listener = listener(&case, true);
         for (secs, lapsed) in
-            [(0, [false, false]), (PAST_END - 1, [false, false]), (PAST_END + 1, [true, false])]
+            [(0, [false, false]), (PAST_END - 1, [false, false]), (PAST_END + 1, afterwards)]
         {
             let now = Wall(secs * 1000);
             let found = [&old, &modern].map(|it| listener.has_lapsed(&parse(&it.der).unwrap(), now));
