@@ -49,7 +49,7 @@ fn a_reading_of_an_earlier_boot_does_not_wait() {
 }
 
 #[test]
-fn one_reading_a_second_leaves_while_commands_depend_on_finding_a_subscriber() {
+fn a_bridge_that_waits_for_the_clock_subscribes_after_a_lost_session_without_spending_a_reading() {
     let keys = format!(
         "{}\n[[bridge.in]]\nfilter = \"#\"\nremote_prefix = \"sites/0/\"",
         "[[bridge.out]]\nfilter = \"timed/#\"\nremote_prefix = \"sites/0/\"\ntime_property = \"time\""
@@ -58,11 +58,16 @@ fn one_reading_a_second_leaves_while_commands_depend_on_finding_a_subscriber() {
     for _ in 0..20 {
         site.publish("timed/a", 16);
     }
+    let waiting = site.missing().count();
     site.broker.restart(0, true, &mut site.net);
     site.net.cut(HOST, 5 * SECOND);
     site.run_until(MINUTE);
     assert_eq!(site.broker.filters(HOST).unwrap().len(), 1);
-    assert!((18..=20).contains(&site.missing().count()), "{}", site.missing().count());
+    assert_eq!(site.missing().count(), waiting);
+
+    site.gateway.set_date(0);
+    site.run_until(3 * MINUTE);
+    assert_eq!(site.missing().count(), 0);
 }
 
 /// A connected gateway 30 s after a reading and an alarm. A power cut has made it boot with an old date, and
