@@ -465,20 +465,25 @@ fn sessions_that_share_a_full_disk_are_named_together_and_leave_an_outage_half_o
     for name in ["a", "b", "c", "d", "e"] {
         Login::persistent(Version::V5, name).open(gateway.address()).unwrap().subscribe("local", 1).unwrap();
     }
-    let collected = Device::at(&gateway).fill("local", 8000, u64::MAX, || {});
-    gateway.await_status("the sessions and their rejected publisher", |status| {
-        let reasons = status["health"]["reasons"].to_string();
-        let is_named_once = reasons.matches("fills the disk").count() == 1;
-        (is_named_once && reasons.contains("shared with b, c, d and e") && reasons.contains("are rejected"))
-            .then_some(())
-    });
+    let (collected, status) = fill_until_rejection_is_reported(&gateway, "local");
+    assert_eq!(status.matches("fills the disk").count(), 1, "{status}");
+    assert!(status.contains("shared with b, c, d and e"), "{status}");
 
     gateway.kill();
     gateway.restart();
-    let accepted = Device::at(&gateway).fill("plant/a", 8000, u64::MAX, || {});
+    let (accepted, _) = fill_until_rejection_is_reported(&gateway, "plant/a");
     assert!((collected * 2 / 5..collected * 3 / 5).contains(&accepted), "{accepted} beside {collected}");
-    let problems = || gateway.run(&["status", "--all"]).output;
-    eventually("the full disk", PATIENCE, || {
-        Some(problems()).filter(|text| text.contains("are rejected")).ok_or_else(problems)
-    });
+}
+
+/// Publishes again after each rejection, since a checkpoint can still free room. Returns how many messages were
+/// accepted, and the text of `status`.
+fn fill_until_rejection_is_reported(gateway: &Gateway, topic: &str) -> (u64, String) {
+    let mut device = Device::at(gateway);
+    let mut accepted = 0;
+    eventually("a report of the rejected publisher", PATIENCE, || {
+        accepted += device.fill(topic, 8000, u64::MAX, || {});
+        let status =
+            gateway.run(&["status", "--all"]).output.split_whitespace().collect::<Vec<_>>().join(" ");
+        if status.contains("are rejected") { Ok((accepted, status)) } else { Err(status) }
+    })
 }
