@@ -67,7 +67,8 @@ fn figures(accepted: &Accepted) -> [usize; 3] {
 #[test]
 fn a_refused_file_stays_as_it_was_and_the_configuration_waits_for_the_others() {
     let invalid_line = users(&["ann"]) + "bob:plain\n";
-    let cases: [(&[(&str, &str)], [usize; 3]); 10] = [
+    type Edits<'a> = &'a [(&'a str, &'a str)];
+    let cases: [(Edits<'_>, [usize; 3]); 10] = [
         (&[], [9, 1, 2]),
         (&[("t.toml", TYPO)], [7, 1, 2]),
         (&[("t.toml", "\0\0\0")], [7, 1, 2]),
