@@ -290,7 +290,7 @@ impl FlowControl {
     /// failed access point fill their queues one after another, and each would cost a wait of its own. A
     /// healthy consumer that was only idle lags until its next acknowledgement.
     #[cold]
-    fn give_up_on_stalled(&mut self, queues: &mut Queues, owners: Owners<'_>, now: Mono) {
+    pub(crate) fn give_up_on_stalled(&mut self, queues: &mut Queues, owners: Owners<'_>, now: Mono) {
         for (_, queue) in queues.iter_mut() {
             if queue.messages() > 0 && queue.flow.is_stalled(now) && owners.has_client(queue) {
                 self.give_up(queue);
