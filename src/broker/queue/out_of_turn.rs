@@ -109,13 +109,13 @@ impl Queue {
     /// Starts to record settled messages until [`end_read`](Self::end_read), while a page is read for an
     /// operator.
     pub(crate) fn begin_read(&mut self) {
-        self.settled_during_read = Some(BTreeSet::new());
+        self.settled_during_read = Some(Box::default());
     }
 
     /// Returns the messages settled since [`begin_read`](Self::begin_read). `None` if there were too many to
     /// record.
     pub(crate) fn end_read(&mut self) -> Option<BTreeSet<Seq>> {
-        self.settled_during_read.take()
+        self.settled_during_read.take().map(|settled| *settled)
     }
 
     /// Forgets what was recorded for the pending page.

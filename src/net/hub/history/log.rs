@@ -42,7 +42,7 @@ impl ClientLog {
 
     /// Logs that the client was lost or has become silent, if that is new and the rate allows it.
     pub(super) fn note_absence(&mut self, client: &str, record: &mut ClientRecord, now: Now) {
-        if let Some(logged) = record.absence_logged {
+        if let Some(logged) = &record.absence_logged {
             let has_sent = record.pattern.last_s() > Some(seconds(logged.mono));
             let has_left = record.end().is_some_and(|(at, _)| at > logged.wall);
             let is_new_absence = has_sent || has_left;
@@ -61,7 +61,7 @@ impl ClientLog {
             _ => return,
         };
         if self.absences.take(ABSENCE_MILLIS, now.mono) {
-            record.absence_logged = Some(now);
+            record.absence_logged = Some(Box::new(now));
             info!("{} {what}", who(client, record));
         }
     }

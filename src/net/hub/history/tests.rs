@@ -159,7 +159,7 @@ fn a_mass_loss_is_logged_at_a_bounded_rate_until_each_device_is_named_once() {
         site.history
             .records
             .values()
-            .filter_map(|record| Some(record.absence_logged?.mono))
+            .filter_map(|record| Some(record.absence_logged.as_ref()?.mono))
             .collect::<Vec<_>>()
     };
     let mut site = Site::default();
@@ -183,7 +183,7 @@ fn the_last_loss_of_a_flapping_device_and_the_silence_of_a_sleeping_one_are_logg
     }
     let logged = |site: &Site| {
         ["flapping", "sleeping"]
-            .map(|client| site.history.records[client].absence_logged.map(|logged| logged.mono))
+            .map(|client| site.history.records[client].absence_logged.as_ref().map(|logged| logged.mono))
     };
     assert_eq!(logged(&site), [Some(at(5).mono), None]);
     site.history.log_absences(at(2 * HOUR));
