@@ -81,7 +81,7 @@ impl Site {
     }
 
     /// The line that makes a request one of an operator.
-    fn log_in(&self) -> String {
+    pub(crate) fn log_in(&self) -> String {
         self.log_in_with(&json!({ "key": self.key() }))
     }
 

@@ -32,6 +32,8 @@ fn await_mode(gateway: &Gateway, wanted: bool) {
 struct Shared {
     stalled: AtomicBool,
     over: AtomicBool,
+    /// Set once the publisher has ended its last burst.
+    is_final: AtomicBool,
     /// Messages that were acknowledged to it.
     published: AtomicU64,
 }
@@ -45,7 +47,7 @@ fn consume(mut consumer: Wire, shared: &Shared) -> Order {
             continue;
         }
         // The last word of the publisher counts only if it was known before the read.
-        let done = shared.over.load(SeqCst) && order.taken == shared.published.load(SeqCst);
+        let done = shared.is_final.load(SeqCst) && order.taken == shared.published.load(SeqCst);
         if consumer.take(|arrived| order.see(arrived)).unwrap() == 0 && done {
             return order;
         }
@@ -96,6 +98,7 @@ fn change_modes(clean: bool) {
     shared.stalled.store(false, SeqCst);
     shared.over.store(true, SeqCst);
     writer.join().unwrap();
+    shared.is_final.store(true, SeqCst);
     let order = reader.join().unwrap();
     let published = shared.published.load(SeqCst);
     println!("{switches} changes of mode over {published} messages: {order:?}");

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Version, free_port};
+use crate::admin::web_access::Site;
+use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, PATIENCE, Version};
 use crate::soak::parameter;
 
 /// How long each part is watched unless more is asked for; then the bounds do not hold.
@@ -53,15 +54,24 @@ fn load(from: &Used, to: &Used) -> f64 {
 }
 
 /// A browser that keeps its connection, as they do.
-struct Viewer(TcpStream);
+struct Viewer {
+    stream: TcpStream,
+    cookie: String,
+}
 
 impl Viewer {
     fn ask(&mut self, path: &str) -> Value {
-        write!(self.0, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+        write!(
+            self.stream,
+            "GET {path} HTTP/1.1\r\nHost: {}\r\n{}\r\n\r\n",
+            self.stream.peer_addr().unwrap(),
+            self.cookie
+        )
+        .unwrap();
         let mut answer = Vec::new();
         let mut chunk = [0; 16 << 10];
         loop {
-            let count = self.0.read(&mut chunk).unwrap();
+            let count = self.stream.read(&mut chunk).unwrap();
             assert!(count > 0, "the connection has ended");
             answer.extend_from_slice(&chunk[..count]);
             let text = String::from_utf8_lossy(&answer);
@@ -82,8 +92,9 @@ impl Viewer {
 fn a_viewer_costs_little_and_without_one_nothing_is_written() {
     let wanted: Option<u64> = parameter("TIDEGATE_SOAK_VIEWER_SECONDS");
     let span = Duration::from_secs(wanted.unwrap_or(SECONDS));
-    let port = free_port();
-    let gateway = GatewayOptions::new().set(&format!("admin.http=127.0.0.1:{port}")).start();
+    let site = Site::start_in(GatewayOptions::new(), tempfile::tempdir().unwrap(), None);
+    let cookie = site.log_in();
+    let Site { gateway, port, .. } = site;
     let device = |n| Login::persistent(Version::V5, &format!("device-{n}")).open(gateway.address()).unwrap();
     let mut devices: Vec<Client> = (0..DEVICES).map(device).collect();
     for device in &mut devices {
@@ -99,7 +110,7 @@ fn a_viewer_costs_little_and_without_one_nothing_is_written() {
     let alone = used(&gateway);
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut viewer = Viewer(stream);
+    let mut viewer = Viewer { stream, cookie };
     let mut looks = 0u32;
     while alone.at.elapsed() < span {
         let found = viewer.ask(if looks.is_multiple_of(30) {

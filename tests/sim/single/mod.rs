@@ -39,7 +39,7 @@ use crate::kit::{Tally, digest};
 /// Seeds that every run of the tests repeats.
 const FIXED: std::ops::Range<u64> = 1..201;
 /// A seed in which a checkpoint finds no space. That is rare, because the store allocates its pages ahead.
-const WITH_FAILED_CHECKPOINT: u64 = 264;
+const WITH_FAILED_CHECKPOINT: u64 = 809;
 /// Seeds that every run of the tests repeats with rules for some topics.
 const WITH_RULES: std::ops::Range<u64> = 1..31;
 /// Seeds that every run of the tests repeats with a second disk.
