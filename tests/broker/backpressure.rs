@@ -112,12 +112,20 @@ fn a_consumer_that_gets_on_slowly_sets_the_pace() {
 #[test]
 #[ignore = "slow"]
 fn a_consumer_that_stands_still_delays_its_publisher_once_and_nobody_else() {
+    assert_eq!(long_delays_behind_a_stalled_consumer(Version::V5).len(), 1);
+    // The second of an MQTT 3 client begins when its first window is full, so its publisher may wait less.
+    let delays = long_delays_behind_a_stalled_consumer(Version::V311);
+    assert!(delays.len() <= 1, "{delays:?}");
+}
+
+fn long_delays_behind_a_stalled_consumer(version: Version) -> Vec<Duration> {
     let gateway = Gateway::start();
     let address = gateway.address();
-    let mut stalled = subscriber(address, "stalled", "t");
+    let mut stalled = Login::fresh(version, "stalled").open(address).unwrap();
+    stalled.subscribe("t", 1).unwrap();
     let mut other = subscriber(address, "other", "other");
     let is_over = AtomicBool::new(false);
-    scope(|scope| {
+    let delays = scope(|scope| {
         scope.spawn(|| {
             let mut publisher = open(address, "neighbour");
             let mut longest = Duration::ZERO;
@@ -137,9 +145,10 @@ fn a_consumer_that_stands_still_delays_its_publisher_once_and_nobody_else() {
             delays.extend(Some(begin.elapsed()).filter(|delay| *delay > Duration::from_millis(900)));
         }
         is_over.store(true, Ordering::Relaxed);
-        assert!(delays.len() == 1, "{delays:?}");
+        delays
     });
     take_all(&mut stalled, 1, 600, Duration::ZERO);
+    delays
 }
 
 /// Sends a thousand messages without a pause, while it takes as many. One packet at a time leaves it, as with
