@@ -55,15 +55,15 @@ fn a_bridge_that_waits_for_the_clock_subscribes_after_a_lost_session_without_spe
         "[[bridge.out]]\nfilter = \"timed/#\"\nremote_prefix = \"sites/0/\"\ntime_property = \"time\""
     );
     let mut site = waiting_site(&keys, Clock::Timesyncd);
+    let waiting = site.missing().count();
     for _ in 0..20 {
         site.publish("timed/a", 16);
     }
-    let waiting = site.missing().count();
     site.broker.restart(0, true, &mut site.net);
     site.net.cut(HOST, 5 * SECOND);
     site.run_until(MINUTE);
     assert_eq!(site.broker.filters(HOST).unwrap().len(), 1);
-    assert_eq!(site.missing().count(), waiting);
+    assert_eq!(site.missing().count(), waiting + 20);
 
     site.gateway.set_date(0);
     site.run_until(3 * MINUTE);
