@@ -3,7 +3,7 @@
 use crate::message::Qos;
 
 /// The outcome of a publish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PublishOutcome {
     /// Stored in every queue that wants it.
     Accepted,
@@ -23,7 +23,7 @@ pub enum PublishOutcome {
 }
 
 /// The outcome of subscribing to one filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SubscribeOutcome {
     /// Granted with this quality of service.
     Granted(Qos),
@@ -38,7 +38,7 @@ pub enum SubscribeOutcome {
 }
 
 /// The outcome of a [`ClientCommand::Consume`](super::ClientCommand::Consume).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ConsumeOutcome {
     /// Messages may follow.
     Started,
@@ -55,7 +55,7 @@ pub enum ConsumeOutcome {
 }
 
 /// A name by which a consumer at ActiveMQ gets the messages that were sent to another name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ActiveMqName {
     /// Destination options, as in `jobs?consumer.exclusive=true`.
     Options,
@@ -88,7 +88,7 @@ impl ActiveMqName {
 }
 
 /// The outcome of a transaction command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TransactOutcome {
     /// Success; a commit is durable.
     Done,
@@ -108,7 +108,7 @@ pub enum TransactOutcome {
 }
 
 /// Why a connection request was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
     /// The client identifier is too long.
     ClientIdInvalid,
@@ -133,7 +133,7 @@ pub enum Refusal {
 }
 
 /// Why the broker ends a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CloseReason {
     /// The same client identifier connected again.
     TakenOver,

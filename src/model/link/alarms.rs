@@ -12,10 +12,10 @@ const PUBLISHERS_MAX: usize = 4;
 const NAME_BYTES_MAX: usize = 128;
 
 /// The clients that have published the most bytes with high priority.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AlarmPublishers(Vec<Publisher>);
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 struct Publisher {
     client: Option<String>,

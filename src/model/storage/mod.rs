@@ -85,7 +85,7 @@ impl Space {
 }
 
 /// One queue that gets a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Target {
     /// The queue that gets the message.
     pub queue: QueueId,

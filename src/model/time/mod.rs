@@ -83,7 +83,7 @@ impl Wall {
 }
 
 /// One reading of both clocks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Now {
     /// For intervals within this run.
     pub mono: Mono,
