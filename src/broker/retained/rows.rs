@@ -5,7 +5,8 @@ use std::time::Duration;
 use tidegate_model::storage::Space;
 use tidegate_model::{BrokerConfig, Message, Mono, Now, Qos, Wall};
 
-use super::table::{Growth, RetainedTable, SetOutcome};
+use super::table::{RetainedTable, SetOutcome};
+use crate::demand::Growth;
 use crate::journal::{CommitPoint, Journal};
 
 /// The key of a row in stores of releases up to 0.15.0, which queued a message without room like any other. Without

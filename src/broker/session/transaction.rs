@@ -9,11 +9,10 @@ use tidegate_model::{ConnId, DeliveryId, Message, MessageHead, PublishOutcome, Q
 
 use super::Session;
 use super::prepared_rows::staged_row;
-use crate::dispatch::publish::demand::Demand;
+use crate::demand::{Demand, RetainedDemand};
 use crate::queue::QueueRef;
 use crate::queue::group::table::Groups;
 use crate::queue::group::unused::QueueHolds;
-use crate::retained::RetainedDemand;
 
 /// A session's open transactions.
 pub(crate) type Transactions = BTreeMap<TransactionId, Transaction>;

@@ -11,15 +11,14 @@ use tidegate_model::{Message, Now, SessionKey};
 
 use super::on_disk::OnDisk;
 use super::{fan_out, holder};
+use crate::demand::{Demand, Growth, RetainedDemand};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::publish::backpressure::MayWait;
-use crate::dispatch::publish::demand::Demand;
 use crate::dispatch::publish::rejection::Rejection;
 use crate::origin::{MessageOrigin, NotRetained, Skipping};
 use crate::queue::group::unused::QueueHolds;
 use crate::queue::overflow::Amount;
 use crate::queue::{Queue, QueueRef};
-use crate::retained::{Growth, RetainedDemand};
 use crate::session::transaction::{Action, Settlement, Transaction};
 
 /// Why a transaction, or one more message of it, is not accepted now.

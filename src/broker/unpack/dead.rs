@@ -13,10 +13,10 @@ use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{BrokerConfig, Message, Now, Qos, pack};
 
 use super::{Arrival, Unpack, UnpackError};
+use crate::demand::Claim;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::named::dead_letters::{Reason, dead_letter, property};
 use crate::dispatch::publish::backpressure::MayWait;
-use crate::dispatch::space::Claim;
 use crate::operate::OperateError;
 
 /// Longest reason in a dead letter, in bytes.

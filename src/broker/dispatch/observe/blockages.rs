@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use tidegate_model::{Mono, QueueKey};
 
+use crate::demand::{Claim, NoSpace};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::publish::plan::verdict_on_full_disk;
 use crate::dispatch::publish::rejection::{FullQueue, Obstacle, Rejection};
 use crate::dispatch::queues::owners::Owners;
-use crate::dispatch::space::{Claim, Displacing, NoSpace};
+use crate::dispatch::space::Displacing;
 use crate::queue::Queue;
 use crate::queue::overflow::OverflowOutcome;
 use crate::queue::table::Queues;

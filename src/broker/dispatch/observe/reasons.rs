@@ -14,12 +14,13 @@ use tidegate_model::{
 };
 
 use super::notices::Why;
+use crate::demand::Claim;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::Classes;
 use crate::dispatch::named::has_room_for_queue;
 use crate::dispatch::publish::rejection::{FullQueue, Obstacle, Rejection};
 use crate::dispatch::queues::owners::Owners;
-use crate::dispatch::space::{Claim, Disk};
+use crate::dispatch::space::Disk;
 use crate::dispatch::subscriptions::access::Access;
 use crate::origin::NotRetained;
 use crate::pools::Pools;

@@ -16,9 +16,10 @@ use tidegate_model::{
 
 use super::flow_control::Receivers;
 use super::rejection::{FullQueue, Obstacle, Rejection};
+use crate::demand::NoSpace;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::queues::owners::Owners;
-use crate::dispatch::space::{Displacing, NoSpace};
+use crate::dispatch::space::Displacing;
 use crate::origin::NotRetained;
 use crate::queue::flow_control::{ConsumerState, Wait};
 use crate::router::{Route, Sink};

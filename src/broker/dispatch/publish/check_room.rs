@@ -3,12 +3,10 @@
 use tidegate_model::{Message, Now, topic};
 
 use super::Planned;
-use super::demand::Demand;
 use super::rejection::Rejection;
+use crate::demand::{Claim, Demand, RetainedDemand};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::space::Claim;
 use crate::origin::{MessageOrigin, NotRetained, PackSender};
-use crate::retained::RetainedDemand;
 use crate::router::Sink;
 use crate::topics::is_sys;
 

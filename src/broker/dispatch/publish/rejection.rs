@@ -5,7 +5,8 @@
 
 use tidegate_model::{Overflow, PublishOutcome, QueueKey};
 
-use crate::dispatch::space::{Claim, Shortage};
+use crate::demand::Claim;
+use crate::dispatch::space::Shortage;
 use crate::origin::NotRetained;
 
 /// Why nobody gets a message.

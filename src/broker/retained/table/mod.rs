@@ -26,6 +26,7 @@ use memchr::memchr;
 use tidegate_model::memory::heap_bytes;
 use tidegate_model::{BrokerConfig, Message, Wall, topic};
 
+use crate::demand::Growth;
 use crate::router::reserve_one;
 
 /// The most topics that one call of [`RetainedTable::matching_after`] examines, whether they match or not.
@@ -60,44 +61,6 @@ pub enum RetainedLimit {
     Messages,
     /// `retained_bytes_max`.
     Bytes,
-}
-
-/// By how much the table would change. Deletions make it negative.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Growth {
-    pub(super) topics: i64,
-    pub(super) bytes: i64,
-}
-
-impl Growth {
-    /// Adds that the [`cost`](RetainedTable::cost) of a topic's message changes. 0 stands for no message.
-    pub(super) fn with(self, before: u64, after: u64) -> Self {
-        Self {
-            topics: self.topics + i64::from(after > 0) - i64::from(before > 0),
-            bytes: self.bytes.saturating_add_unsigned(after).saturating_sub_unsigned(before),
-        }
-    }
-
-    /// The larger figure of both, for each limit.
-    pub(super) fn max(self, other: Self) -> Self {
-        Self { topics: self.topics.max(other.topics), bytes: self.bytes.max(other.bytes) }
-    }
-}
-
-impl std::ops::Add for Growth {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        Self { topics: self.topics + other.topics, bytes: self.bytes + other.bytes }
-    }
-}
-
-impl std::ops::Sub for Growth {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        Self { topics: self.topics - other.topics, bytes: self.bytes - other.bytes }
-    }
 }
 
 /// A part of the messages that match a filter.
