@@ -2,15 +2,15 @@
 //!
 //! Inside the broker a bridge is a session for each priority, a durable STOMP subscription is a session
 //! beside that of its program, and topics with the durability `memory` have a further queue for each session.
-//! Here a bridge is no client, and all queues of one owner are one [`Backlog`].
+//! Here a bridge is no client, and all queues of one owner are one *backlog*, with one [`QueueFigures`].
 
 use smallvec::SmallVec;
 use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::status::{QueueClients, QueueFigures};
 use tidegate_model::{Priority, SessionKey};
 
 use crate::Broker;
 use crate::dispatch::classes::is_memory;
-use crate::dispatch::observe::queues::QueueSummary;
 use crate::queue::{Owner, Queue};
 use crate::session::Session;
 
@@ -27,19 +27,6 @@ pub struct ClientCensus {
     pub subscriptions: u64,
     /// Retained messages, without the broker's own below `$SYS/`.
     pub retained: u64,
-}
-
-/// All that is queued for one session, shared subscription, named queue or central broker.
-#[derive(Clone, Copy, Debug)]
-pub struct Backlog<'a> {
-    /// The sums over the owner's queues, under the owner's name.
-    pub queue: QueueSummary<'a>,
-    /// The clients that take from it and are connected.
-    pub connected: u64,
-    /// The clients that take from it and are offline.
-    pub offline: u64,
-    /// Whether it is a named queue that a bridge forwards.
-    pub is_forwarded: bool,
 }
 
 /// The queues of one owner. The first one names it.
@@ -72,12 +59,12 @@ impl Broker {
     }
 
     /// The backlog of every owner.
-    pub fn backlogs(&self) -> impl Iterator<Item = Backlog<'_>> {
+    pub fn backlogs(&self) -> impl Iterator<Item = QueueFigures<'_>> {
         self.owners().map(|parts| self.backlog(&parts))
     }
 
     /// The backlogs that hold messages. The empty ones cost little.
-    pub fn filled_backlogs(&self) -> impl Iterator<Item = Backlog<'_>> {
+    pub fn filled_backlogs(&self) -> impl Iterator<Item = QueueFigures<'_>> {
         let filled = self.owners().filter(|parts| parts.iter().any(|queue| queue.messages() > 0));
         filled.map(|parts| self.backlog(&parts))
     }
@@ -101,20 +88,20 @@ impl Broker {
         (sessions().next() == Some(key)).then(|| sessions().flat_map(|key| tables.of(key)).collect())
     }
 
-    fn backlog<'a>(&'a self, parts: &Parts<'a>) -> Backlog<'a> {
-        let mut queue = self.dispatcher.queue_summary(parts[0]);
+    fn backlog<'a>(&'a self, parts: &Parts<'a>) -> QueueFigures<'a> {
+        let mut queue = self.dispatcher.queue_figures(parts[0]);
         for part in &parts[1..] {
-            add(&mut queue, &self.dispatcher.queue_summary(part));
+            queue.add(&self.dispatcher.queue_figures(part));
         }
         if let Some((link, _)) = Priority::split(queue.name) {
             queue.name = link;
         }
 
-        let mut backlog = Backlog { queue, connected: 0, offline: 0, is_forwarded: false };
+        let mut clients = QueueClients::default();
         let mut count = |session: &Session| match session.conn() {
             _ if !is_of_client(session) => {}
-            Some(_) => backlog.connected += 1,
-            None => backlog.offline += 1,
+            Some(_) => clients.connected += 1,
+            None => clients.offline += 1,
         };
         let sessions = &self.dispatcher.sessions;
         match parts[0].owner() {
@@ -124,36 +111,14 @@ impl Broker {
                 for member in group.members().iter().filter(|member| !member.browses()) {
                     count(&sessions[member.session]);
                 }
-                backlog.is_forwarded = group.bridges(sessions).next().is_some();
+                clients.is_forwarded = group.bridges(sessions).next().is_some();
             }
         }
-        backlog
+        QueueFigures { clients: Some(clients), ..queue }
     }
 }
 
 /// The sessions of a removed bridge have the kind of a client, and keep their names.
 fn is_of_client(session: &Session) -> bool {
     session.kind().is_client() && !session.client_id().starts_with(LINK_PREFIX)
-}
-
-fn add(sum: &mut QueueSummary<'_>, part: &QueueSummary<'_>) {
-    sum.messages += part.messages;
-    sum.bytes += part.bytes;
-    sum.inflight += part.inflight;
-    sum.delayed += part.delayed;
-    sum.awaiting_subscribe += part.awaiting_subscribe;
-    sum.paused |= part.paused;
-    sum.waiting_since = sum.waiting_since.into_iter().chain(part.waiting_since).min();
-
-    let (sum, part) = (&mut sum.counters, &part.counters);
-    sum.enqueued += part.enqueued;
-    sum.restored += part.restored;
-    sum.delivered += part.delivered;
-    sum.refused += part.refused;
-    sum.expired += part.expired;
-    sum.denied += part.denied;
-    sum.dropped_oldest += part.dropped_oldest;
-    sum.dropped_new += part.dropped_new;
-    sum.moved += part.moved;
-    sum.purged += part.purged;
 }

@@ -49,7 +49,20 @@ pub fn overview(state: &str) -> Overview {
         last.bridges = vec![bridge(&last.links[0], state)];
         watch.look(&last);
     }
-    Overview::new(&last, &facts(state), &mut watch)
+    let queues = last.queues.iter().map(view).collect();
+    Overview::new(&last, &Facts { queues, ..facts(state) }, &mut watch)
+}
+
+fn view(queue: &QueueStatus) -> QueueView {
+    let kind = if queue.label() == "dead-letters" { QueueKind::DeadLetters } else { queue.kind };
+    QueueView {
+        name: kind.api_name(&queue.name),
+        kind: kind.code().to_owned(),
+        messages: queue.messages,
+        bytes: queue.bytes,
+        oldest_ms: queue.oldest_age_ms,
+        ..QueueView::default()
+    }
 }
 
 fn status(minute: u64, waiting: u64, is_away: bool, state: &str) -> Status {

@@ -9,14 +9,15 @@ use super::{caught, finding, hold};
 const COUNTERS: [(&str, &str, &[&str]); 3] = [
     ("src/broker/dispatch/observe/stats.rs", "Stats", &["stats"]),
     ("src/net/traffic.rs", "Traffic", &["seen"]),
-    ("src/broker/queue/counters.rs", "QueueCounters", &["counters"]),
+    ("src/model/status/queue_figures.rs", "QueueCounters", &["counters"]),
 ];
 /// This one is shown as a whole, by serialising it.
 const SERIALISED: (&str, &str) = ("src/model/status/link.rs", "LinkCounters");
 /// Where answers for operators are made.
-const SHOWING: [&str; 4] = [
+const SHOWING: [&str; 5] = [
     "src/broker/operate/status.rs",
-    "src/broker/dispatch/observe/queues.rs",
+    "src/model/status/queue_figures.rs",
+    "src/admin/report/overview/queues.rs",
     "src/driver/requests/status",
     "src/driver/requests/queues",
 ];

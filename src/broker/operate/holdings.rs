@@ -52,7 +52,7 @@ impl Broker {
         }
 
         let source = |queue: QueueKey, in_flight: u64| {
-            let summary = dispatcher.queue_summary(&dispatcher.queues[queue]);
+            let summary = dispatcher.queue_figures(&dispatcher.queues[queue]);
             SourceQueue { kind: summary.kind, name: summary.name, in_flight }
         };
         let of_group =

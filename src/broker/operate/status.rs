@@ -1,6 +1,7 @@
 //! The broker's part of a status, and views of its queues and sessions for operators.
 
 use tidegate_model::api::Will;
+use tidegate_model::status::QueueFigures;
 use tidegate_model::status::{
     Retained, Sessions, Status, StoreCapacity, StoreStatus, UnpackStatus, Work, causes,
 };
@@ -8,7 +9,6 @@ use tidegate_model::{ConnId, Now, SessionExpiry, Wall};
 
 use crate::Broker;
 use crate::dispatch::classes::is_memory;
-use crate::dispatch::observe::queues::QueueSummary;
 use crate::dispatch::observe::stats::Stats;
 use crate::session::Session;
 
@@ -217,8 +217,8 @@ impl Broker {
     }
 
     /// All queues.
-    pub fn queues(&self) -> impl Iterator<Item = QueueSummary<'_>> {
-        self.dispatcher.queues.iter().map(|(_, queue)| self.dispatcher.queue_summary(queue))
+    pub fn queues(&self) -> impl Iterator<Item = QueueFigures<'_>> {
+        self.dispatcher.queues.iter().map(|(_, queue)| self.dispatcher.queue_figures(queue))
     }
 
     /// The connection of a client, if it has one.

@@ -1,44 +1,10 @@
 //! What happened to the messages of one queue.
 
 use tidegate_model::link::ledger::Inflow;
+use tidegate_model::status::QueueCounters;
 use tidegate_model::{DropCause, Outflow};
 
 use super::ledger::Account;
-
-/// The numbers of a queue's messages by outcome. They only grow.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QueueCounters {
-    /// Messages that have joined the queue.
-    pub enqueued: u64,
-    /// The part of `enqueued` that the queue already held at the start.
-    pub restored: u64,
-    /// Messages that a consumer has acknowledged.
-    pub delivered: u64,
-    /// Messages that a consumer has rejected without requeueing them.
-    pub refused: u64,
-    /// Messages that expired before their delivery.
-    pub expired: u64,
-    /// Messages that were dropped because the ACL no longer lets the consumer read them.
-    pub denied: u64,
-    /// Queued messages that were dropped to make room.
-    pub dropped_oldest: u64,
-    /// New messages that were dropped for lack of room.
-    pub dropped_new: u64,
-    /// The size of the last of those, if it exceeded the queue's `bytes_max` by itself.
-    pub last_oversize_bytes: Option<u32>,
-    /// Messages that were moved to another queue.
-    pub moved: u64,
-    /// Messages that an operator has removed.
-    pub purged: u64,
-}
-
-impl QueueCounters {
-    /// Messages that joined and have left.
-    pub(super) fn gone(&self) -> u64 {
-        let dropped = self.expired + self.dropped_oldest + self.denied + self.purged;
-        self.delivered + self.refused + self.moved + dropped
-    }
-}
 
 /// A compact form of [`QueueCounters`]. The counters of rare outcomes are allocated on first use, since most
 /// queues of a busy gateway are idle.

@@ -81,7 +81,7 @@ impl Site {
         self.rig.drain(self.worker)
     }
 
-    fn queue(&self) -> crate::QueueSummary<'_> {
+    fn queue(&self) -> tidegate_model::status::QueueFigures<'_> {
         self.rig.queue(match self.topic {
             STORED => "dsub/s",
             IN_MEMORY => "$memory/dsub/s",

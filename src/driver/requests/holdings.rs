@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use tidegate_admin::report::overview::{QueueHolder, QueueKind};
 use tidegate_admin::request::clients::{OpenTransaction, SubscribedQueue, Subscription};
-use tidegate_broker::{QueueSummary, SessionStatus};
+use tidegate_broker::SessionStatus;
+use tidegate_model::status::QueueFigures;
 use tidegate_model::{ConnId, SharedSort, natural_order};
 use tidegate_net::hub::Hub;
 
@@ -47,7 +48,7 @@ pub(super) fn transactions(hub: &Hub, client: &str) -> Vec<OpenTransaction> {
 }
 
 /// The clients that take from a queue, first those that hold the most of its messages.
-pub(super) fn holders(hub: &Hub, queue: &QueueSummary<'_>) -> Vec<QueueHolder> {
+pub(super) fn holders(hub: &Hub, queue: &QueueFigures<'_>) -> Vec<QueueHolder> {
     let broker = hub.broker();
     match queue.kind {
         QueueKind::Bridge => Vec::new(),
@@ -69,7 +70,7 @@ pub(super) fn holders(hub: &Hub, queue: &QueueSummary<'_>) -> Vec<QueueHolder> {
 }
 
 /// The client that has this queue open as its durable subscription.
-fn durable_subscriber(hub: &Hub, queue: &QueueSummary<'_>) -> Option<QueueHolder> {
+fn durable_subscriber(hub: &Hub, queue: &QueueFigures<'_>) -> Option<QueueHolder> {
     let branch = hub.broker().connection_of(queue.name)?;
     let carrier = hub.slots().carrier(branch);
     if carrier == branch {

@@ -1,8 +1,9 @@
 //! Queues in the overview and in lists, and what they hold together. [`QueueKind`] gives them their names.
 
 use serde::{Deserialize, Serialize};
+use tidegate_model::status::{QueueClients, QueueFigures};
 pub use tidegate_model::status::{QueueKind, without_queue_prefix};
-use tidegate_model::status::{QueueStatus, dropped_when_full};
+use tidegate_model::{Calendar, Wall};
 
 use super::Overview;
 
@@ -141,24 +142,50 @@ pub struct TransactionLine {
     pub settles: u64,
 }
 
-impl QueueView {
-    /// A view without rates. `is_dead` tells whether a named queue is a dead-letter queue.
-    pub fn without_rates(queue: &QueueStatus, is_dead: impl Fn(&str) -> bool) -> Self {
-        let holds_dead_letters = queue.kind == QueueKind::Named && is_dead(queue.label());
-        let kind = if holds_dead_letters { QueueKind::DeadLetters } else { queue.kind };
+impl QueueActivity {
+    fn new(queue: &QueueFigures<'_>, clients: QueueClients) -> Self {
+        let counters = &queue.counters;
+        // Count only messages in flight on a connection, and not those of an offline session or a prepared transaction.
+        let is_sending = clients.connected > 0 || clients.is_forwarded;
         Self {
-            name: kind.api_name(&queue.name),
+            in_flight: if is_sending { queue.inflight.into() } else { 0 },
+            connected: clients.connected,
+            offline: clients.offline,
+            is_forwarded: clients.is_forwarded,
+            enqueued: counters.enqueued,
+            restored: counters.restored,
+            taken: counters.delivered,
+            rejected: counters.refused,
+            expired: counters.expired,
+            purged: counters.purged,
+            moved: counters.moved,
+            awaiting_subscribe: queue.awaiting_subscribe,
+        }
+    }
+}
+
+impl QueueView {
+    /// A view without rates and holders. `is_dead` tells whether a named queue is a dead-letter queue.
+    pub fn new(
+        queue: &QueueFigures<'_>,
+        is_dead: impl Fn(&str) -> bool,
+        calendar: &Calendar,
+        now: Wall,
+    ) -> Self {
+        let kind = queue.exact_kind(is_dead);
+        Self {
+            name: kind.api_name(queue.name),
             kind: kind.code().to_owned(),
             messages: queue.messages,
             bytes: queue.bytes,
-            oldest_ms: queue.oldest_age_ms,
+            oldest_ms: queue.oldest_age_millis(calendar, now),
             in_per_s: None,
             out_per_s: None,
-            consumers: queue.consumers,
-            dropped: dropped_when_full(&queue.dropped),
-            delayed: queue.delayed,
+            consumers: queue.consumers as u64,
+            dropped: queue.counters.dropped_when_full(),
+            delayed: queue.delayed.into(),
             paused: queue.paused,
-            activity: None,
+            activity: queue.clients.map(|clients| QueueActivity::new(queue, clients)),
             holders: Vec::new(),
             holders_omitted: 0,
         }

@@ -180,22 +180,7 @@ fn queues(broker: &Broker) -> Vec<QueueLine> {
     let mut lines: Vec<QueueLine> = broker
         .queues()
         .filter(|queue| !queue.kind.is_of_subscribers())
-        .map(|queue| QueueLine {
-            name: queue.kind.api_name(queue.name),
-            kind: queue.kind,
-            messages: queue.messages,
-            bytes: queue.bytes,
-            under_way: u64::from(queue.inflight),
-            delayed: queue.delayed.into(),
-            paused: queue.paused,
-            consumers: queue.consumers as u64,
-            enqueued: queue.counters.enqueued,
-            taken: queue.counters.delivered,
-            rejected: queue.counters.refused,
-            expired: queue.counters.expired,
-            moved: queue.counters.moved,
-            purged: queue.counters.purged,
-        })
+        .map(|queue| QueueLine::from(&queue))
         .collect();
     lines.shared_sort_by(|a, b| natural_order(&a.name, &b.name));
     lines

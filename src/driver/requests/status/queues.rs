@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueActivity, QueueKind, QueueView, QueuedView};
+use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueKind, QueueView, QueuedView};
 use tidegate_admin::request::paging::{Window, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
-use tidegate_broker::{Backlog, Broker, QueueSummary};
+use tidegate_broker::Broker;
 use tidegate_model::link::queue_names::BridgeQueues;
-use tidegate_model::status::{QueueStatus, QueueTotals, dropped_when_full};
+use tidegate_model::status::{QueueFigures, QueueStatus, QueueTotals, dropped_when_full};
 use tidegate_model::{SharedSort, Wall, natural_order};
 use tidegate_net::hub::Hub;
 
@@ -17,7 +17,14 @@ use crate::requests::holdings::holders;
 /// The most holders that the view of a queue names.
 const HOLDERS_LISTED_MAX: usize = 50;
 
-pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueStatus>, QueueTotals) {
+/// The queues that a status lists, and the sums over all queues.
+pub(super) struct ListedQueues<'a> {
+    pub(super) largest: Vec<QueueFigures<'a>>,
+    pub(super) totals: QueueTotals,
+}
+
+/// Lists the `most` queues with the most bytes.
+pub(super) fn largest(broker: &Broker, most: usize) -> ListedQueues<'_> {
     let mut largest = LargestQueues::new(most);
     let mut total = QueueTotals::default();
     for queue in broker.queues() {
@@ -29,9 +36,9 @@ pub(super) fn largest(broker: &Broker, most: usize, wall: Wall) -> (Vec<QueueSta
         if queue.spilled {
             total.spilled += 1;
         }
-        largest.offer(queue.bytes, || queue.status(broker.calendar(), wall));
+        largest.offer(queue);
     }
-    (largest.into_vec(), total)
+    ListedQueues { largest: largest.into_vec(), totals: total }
 }
 
 /// The local queue that has dropped the most messages for lack of room, whatever its size.
@@ -39,8 +46,7 @@ pub(super) fn most_dropping(broker: &Broker, wall: Wall) -> Option<QueueStatus> 
     if broker.stats().dropped_oldest + broker.stats().dropped_new == 0 {
         return None;
     }
-    let dropping =
-        broker.queues().filter(|queue| queue.counters.dropped_oldest + queue.counters.dropped_new > 0);
+    let dropping = broker.queues().filter(|queue| queue.counters.dropped_when_full() > 0);
     let local = dropping.map(|queue| queue.status(broker.calendar(), wall)).filter(QueueStatus::is_local);
     local.max_by_key(|queue| dropped_when_full(&queue.dropped))
 }
@@ -57,64 +63,32 @@ pub(crate) fn oversize_drops(broker: &Broker) -> BTreeMap<String, u32> {
 /// The queued messages by kind. `is_dead` tells whether a named queue is a dead-letter queue.
 pub(crate) fn queued(broker: &Broker, is_dead: impl Fn(&str) -> bool, wall: Wall) -> QueuedView {
     let mut queued = QueuedView::default();
-    let mut largest: Vec<Backlog<'_>> = Vec::new();
-    for backlog in broker.filled_backlogs() {
-        let queue = &backlog.queue;
-        let holds_dead_letters = queue.kind == QueueKind::Named && is_dead(queue.label());
-        let kind = if holds_dead_letters { QueueKind::DeadLetters } else { queue.kind };
+    let mut largest: Vec<QueueFigures<'_>> = Vec::new();
+    for queue in broker.filled_backlogs() {
+        let kind = queue.exact_kind(&is_dead);
         queued.add(kind, queue.messages, queue.bytes);
 
-        let is_among_largest =
-            largest.get(QUEUES_SHOWN_MAX - 1).is_none_or(|last| precedes(queue, &last.queue));
+        let is_among_largest = largest.get(QUEUES_SHOWN_MAX - 1).is_none_or(|last| precedes(&queue, last));
         if kind != QueueKind::Bridge && is_among_largest {
-            let place = largest.partition_point(|other| precedes(&other.queue, queue));
-            largest.insert(place, backlog);
+            let place = largest.partition_point(|other| precedes(other, &queue));
+            largest.insert(place, queue);
             largest.truncate(QUEUES_SHOWN_MAX);
         }
     }
-    queued.largest = largest.iter().map(|backlog| merged_view(backlog, broker, &is_dead, wall)).collect();
+    queued.largest =
+        largest.iter().map(|queue| QueueView::new(queue, &is_dead, broker.calendar(), wall)).collect();
     queued
 }
 
 /// The order of a list by messages.
-fn precedes(one: &QueueSummary<'_>, other: &QueueSummary<'_>) -> bool {
+fn precedes(one: &QueueFigures<'_>, other: &QueueFigures<'_>) -> bool {
     other.messages.cmp(&one.messages).then_with(|| natural_order(one.name, other.name)).is_lt()
-}
-
-fn merged_view(
-    backlog: &Backlog<'_>,
-    broker: &Broker,
-    is_dead: impl Fn(&str) -> bool,
-    wall: Wall,
-) -> QueueView {
-    let queue = &backlog.queue;
-    let counters = &queue.counters;
-    // What an offline session or a prepared transaction holds is on no connection.
-    let is_sending = backlog.connected > 0 || backlog.is_forwarded;
-    let activity = QueueActivity {
-        in_flight: if is_sending { queue.inflight.into() } else { 0 },
-        connected: backlog.connected,
-        offline: backlog.offline,
-        is_forwarded: backlog.is_forwarded,
-        enqueued: counters.enqueued,
-        restored: counters.restored,
-        taken: counters.delivered,
-        rejected: counters.refused,
-        expired: counters.expired,
-        purged: counters.purged,
-        moved: counters.moved,
-        awaiting_subscribe: queue.awaiting_subscribe,
-    };
-    let view = QueueView::without_rates(&queue.status(broker.calendar(), wall), is_dead);
-    QueueView { activity: Some(activity), ..view }
 }
 
 /// The queues that were asked for. `None`: the page's cursor names no queue, so its place is unknown.
 pub(super) fn select(hub: &Hub, which: &QueueSelection, wall: Wall) -> Option<SelectedQueues> {
     let broker = hub.broker();
-    let view = |queue: &QueueSummary<'_>| {
-        QueueView::without_rates(&queue.status(broker.calendar(), wall), |_| false)
-    };
+    let view = |queue: &QueueFigures<'_>| QueueView::new(queue, |_| false, broker.calendar(), wall);
     match which {
         QueueSelection::Named(name) => {
             let bridge = BridgeQueues::parse(name);
@@ -126,34 +100,27 @@ pub(super) fn select(hub: &Hub, which: &QueueSelection, wall: Wall) -> Option<Se
             Some(SelectedQueues { queues, ..SelectedQueues::default() })
         }
         QueueSelection::Page(query) if query.merged => {
-            let view = |backlog: &Backlog<'_>| {
+            let with_holders = |queue: &QueueFigures<'_>| {
                 // Finding the holders visits every session, so a list of all queues has none.
-                let mut holders =
-                    if query.name.is_some() { holders(hub, &backlog.queue) } else { Vec::new() };
+                let mut holders = if query.name.is_some() { holders(hub, queue) } else { Vec::new() };
                 let holders_omitted = holders.len().saturating_sub(HOLDERS_LISTED_MAX) as u64;
                 holders.truncate(HOLDERS_LISTED_MAX);
-                QueueView { holders, holders_omitted, ..merged_view(backlog, broker, |_| false, wall) }
+                QueueView { holders, holders_omitted, ..view(queue) }
             };
-            list(broker, || broker.backlogs().map(|backlog| (backlog.queue, backlog)), view, query)
+            list(broker, || broker.backlogs(), with_holders, query)
         }
-        QueueSelection::Page(query) => {
-            list(broker, || broker.queues().map(|queue| (queue, queue)), view, query)
-        }
+        QueueSelection::Page(query) => list(broker, || broker.queues(), view, query),
     }
 }
 
-/// A page of the queues that `all` gives, each with what `view` needs to show it.
-fn list<'a, Item, All>(
+/// A page of the queues that `queues` gives.
+fn list<'a, All: Iterator<Item = QueueFigures<'a>>>(
     broker: &Broker,
-    all: impl Fn() -> All,
-    view: impl Fn(&Item) -> QueueView,
+    queues: impl Fn() -> All,
+    view: impl Fn(&QueueFigures<'a>) -> QueueView,
     query: &QueueListQuery,
-) -> Option<SelectedQueues>
-where
-    All: Iterator<Item = (QueueSummary<'a>, Item)>,
-{
-    let queues = || all().map(|(queue, _)| queue);
-    let rank = |queue: &QueueSummary<'_>| match query.sort {
+) -> Option<SelectedQueues> {
+    let rank = |queue: &QueueFigures<'_>| match query.sort {
         QueueSort::Bytes => u64::MAX - queue.bytes,
         QueueSort::Messages => u64::MAX - queue.messages,
         QueueSort::Oldest => queue.waiting_since.map_or(u64::MAX, |since| since.0),
@@ -171,7 +138,7 @@ where
 
     let find = query.find.to_lowercase();
     let mut empty = 0;
-    let is_found = |queue: &QueueSummary<'_>| {
+    let is_found = |queue: &QueueFigures<'_>| {
         let name = if queue.kind == QueueKind::Named { queue.label() } else { queue.name };
         name.to_lowercase().contains(&find)
     };
@@ -192,7 +159,7 @@ where
 
     let places: BTreeMap<&str, usize> = page.names.into_iter().zip(0..).collect();
     let placed =
-        all().filter_map(|(queue, item)| Some((*places.get(names.of(queue.kind, queue.name))?, view(&item))));
+        queues().filter_map(|queue| Some((*places.get(names.of(queue.kind, queue.name))?, view(&queue))));
     let queues = placed.collect::<BTreeMap<_, _>>().into_values().collect();
     Some(SelectedQueues { queues, total: page.total, empty, has_more: page.has_more })
 }
@@ -212,26 +179,27 @@ impl<'a> SortNames<'a> {
     }
 }
 
-/// Collects the largest queues of any number without building a [`QueueStatus`] for each.
+/// Collects the largest queues of any number.
 #[derive(Debug)]
-struct LargestQueues {
+struct LargestQueues<'a> {
     most: usize,
     /// Bytes and index in `kept`, smallest first.
     smallest: BinaryHeap<Reverse<(u64, usize)>>,
-    kept: Vec<QueueStatus>,
+    kept: Vec<QueueFigures<'a>>,
 }
 
-impl LargestQueues {
+impl<'a> LargestQueues<'a> {
     /// Creates an empty collection that keeps at most `most` queues.
     fn new(most: usize) -> Self {
         Self { most, smallest: BinaryHeap::new(), kept: Vec::new() }
     }
 
-    /// Takes a queue of `bytes` bytes if it is among the largest so far; only then `status` is called.
-    fn offer(&mut self, bytes: u64, status: impl FnOnce() -> QueueStatus) {
+    /// Takes a queue if it is among the largest so far.
+    fn offer(&mut self, queue: QueueFigures<'a>) {
+        let bytes = queue.bytes;
         if self.kept.len() < self.most {
             self.smallest.push(Reverse((bytes, self.kept.len())));
-            self.kept.push(status());
+            self.kept.push(queue);
             return;
         }
         if let Some(mut least) = self.smallest.peek_mut()
@@ -239,14 +207,14 @@ impl LargestQueues {
         {
             let place = least.0.1;
             *least = Reverse((bytes, place));
-            self.kept[place] = status();
+            self.kept[place] = queue;
         }
     }
 
     /// The largest ones, largest first; equal ones by name.
-    fn into_vec(self) -> Vec<QueueStatus> {
+    fn into_vec(self) -> Vec<QueueFigures<'a>> {
         let mut queues = self.kept;
-        queues.shared_sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| natural_order(&a.name, &b.name)));
+        queues.shared_sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| natural_order(a.name, b.name)));
         queues
     }
 }
@@ -260,22 +228,14 @@ mod tests {
     #[test]
     fn only_the_largest_queues_are_listed_and_the_largest_comes_first() {
         let mut largest = LargestQueues::new(QUEUES_LISTED_MAX);
-        let mut built = 0;
-        for bytes in (0..3000u64).rev() {
-            largest.offer(bytes, || {
-                built += 1;
-                QueueStatus { name: format!("q{bytes}"), bytes, ..QueueStatus::default() }
-            });
+        let names: Vec<String> = (0..3000).map(|bytes| format!("q{bytes}")).collect();
+        for (bytes, name) in names.iter().enumerate().rev() {
+            largest.offer(QueueFigures { name, bytes: bytes as u64, ..QueueFigures::default() });
         }
-        largest.offer(u64::MAX, || QueueStatus {
-            name: "top".into(),
-            bytes: u64::MAX,
-            ..QueueStatus::default()
-        });
+        largest.offer(QueueFigures { name: "top", bytes: u64::MAX, ..QueueFigures::default() });
         let listed = largest.into_vec();
-        assert_eq!(built, QUEUES_LISTED_MAX, "small queues cost no status");
         assert_eq!(listed.len(), QUEUES_LISTED_MAX);
-        assert_eq!((listed[0].name.as_str(), listed[1].name.as_str()), ("top", "q2999"));
+        assert_eq!((listed[0].name, listed[1].name), ("top", "q2999"));
         assert_eq!(listed.last().unwrap().name, "q2001");
     }
 }
