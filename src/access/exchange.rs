@@ -1,7 +1,7 @@
 //! Extended authentication at the login: the challenge, and the check of the response.
 //!
 //! An unknown user, or one without SCRAM, gets a challenge too, with a salt derived from its name and a
-//! secret. The same hashes are computed for everybody, so neither answers nor timing reveal who exists.
+//! secret. The same hashes are computed for everybody, so neither responses nor timing reveal who exists.
 //! Bounds: those of the [`Gate`], which counts waiting logins and exchanges together.
 
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) struct OpenExchange {
     since: Mono,
 }
 
-/// All clients that have been challenged and have not answered.
+/// All clients that have been challenged and have not responded.
 #[derive(Debug, Default)]
 pub(crate) struct Exchanges {
     open: HashMap<u64, OpenExchange>,
@@ -111,7 +111,7 @@ impl Gate {
         let OpenExchange { user, exchange, address, .. } = self.exchanges.take(id)?;
         let verifier = exchange.verifier().clone();
         let closed = exchange.close(message);
-        // The password may have changed since the challenge.
+        // Reject a valid proof if the user's verifier has changed since the challenge.
         let current = self.policy.users.as_ref().and_then(|users| users.verifier(&user));
         let closed = match closed {
             Ok(_) if current != Some(&verifier) => Err(BadExchange::Proof),
@@ -133,7 +133,7 @@ impl Gate {
         self.exchanges.open.get(&id).map(|open| open.since)
     }
 
-    /// Clients that have been challenged and have not answered.
+    /// Clients that have been challenged and have not responded.
     pub fn challenged(&self) -> usize {
         self.exchanges.len()
     }

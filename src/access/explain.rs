@@ -70,7 +70,7 @@ impl LoginObstacle {
 /// Decides an ACL query as the broker would, and explains the decision.
 ///
 /// # Errors
-/// If the topic or filter is invalid. The broker refuses such a packet whatever the ACL says.
+/// If the topic or filter is invalid. The broker rejects such a packet whatever the ACL says.
 pub fn explain(
     rights: &Rights,
     question: &AclQuery<'_>,

@@ -219,7 +219,7 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Answers the first message. `nonce` has never been used before and cannot be guessed.
+    /// Responds to the first message. `nonce` has never been used before and cannot be guessed.
     pub fn open(first: &ClientFirst<'_>, verifier: Verifier, nonce: &[u8; NONCE_BYTES]) -> Self {
         let nonce = format!("{}{}", first.nonce, STANDARD.encode(nonce));
         let salt = STANDARD.encode(&verifier.salt);

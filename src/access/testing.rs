@@ -9,13 +9,13 @@ use crate::explain::{AclQuery, explain};
 use crate::rights::{Action, Rights};
 use crate::rules::RuleSet;
 
-/// Rule sets, each followed by questions. A line that begins with `|` is a rule (the first is line 1 of its
-/// set), `default` names what holds without one. A question is: user (`-`: anonymous), client, action, topic,
-/// answer. Answers: `+3` allowed by line 3, `-3` denied by line 3, `+d` and `-d` by default, `-s3` and `-sd`
-/// granted by that, but shared and not readable as a whole, `-$` a topic of the broker.
+/// Rule sets, each followed by queries. A line that begins with `|` is a rule (the first is line 1 of its set),
+/// `default` names what holds without one. A query is: user (`-`: anonymous), client, action, topic, outcome.
+/// Outcomes: `+3` allowed by line 3, `-3` denied by line 3, `+d` and `-d` by default, `-s3` and `-sd` granted by
+/// that, but shared and not readable as a whole, `-$` a topic of the broker.
 const TABLE: &str = include_str!("table.txt");
 
-/// One question of the table.
+/// One query of the table.
 #[derive(Clone, Debug)]
 pub struct Case {
     pub rules: Arc<RuleSet>,
@@ -26,7 +26,7 @@ pub struct Case {
     pub answer: String,
 }
 
-/// All questions of the table.
+/// All queries of the table.
 pub fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
     let mut lines = String::new();

@@ -18,7 +18,7 @@ pub fn legacy_remedies(rejection: LegacyRejection) -> String {
     let sentence = "In any case, a CA in `ca_file` can sign the central broker's request again";
     let sign = signing::advice(sentence, Holder::Server);
     match rejection {
-        // The name and the key of a pinned certificate count too.
+        // Do not suggest pinning: a pinned certificate needs the right name and a long enough key too.
         LegacyRejection::OtherName | LegacyRejection::ShortKey => sign,
         _ => format!("{sign}\nYou can do that, or pin it until its next renewal:\n  {PIN_COMMAND}"),
     }

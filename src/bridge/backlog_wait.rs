@@ -17,7 +17,7 @@ const REFILL_TIME: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct BacklogWait {
     login: Now,
-    /// Since when the link holds nothing of the backlog.
+    /// Since when the link has had no message of the backlog.
     empty_since: Option<Mono>,
 }
 
@@ -31,7 +31,7 @@ impl BacklogWait {
         self.login.wall
     }
 
-    /// Records whether the link holds a message of the backlog.
+    /// Records whether the link has a message of the backlog.
     pub(crate) fn observe(&mut self, has_backlog: bool, now: Mono) {
         self.empty_since = if has_backlog { None } else { self.empty_since.or(Some(now)) };
     }

@@ -1,5 +1,5 @@
 //! Takes the bridge's credentials and payloads out of what a peer says. A central broker or a proxy may quote
-//! the login or the message that it refuses, and its words reach the log, the status, dead letters and the
+//! the login or the message that it rejects, and its words reach the log, the status, dead letters and the
 //! fleet's reports.
 
 use std::collections::BTreeSet;
@@ -130,7 +130,7 @@ fn with_single_spaces(chars: impl Iterator<Item = char>) -> impl Iterator<Item =
 
 /// The longest beginning of `secret` that occurs in `text`, if it is long enough to be hidden.
 fn longest_quotation(secret: impl Iterator<Item = char>, text: &str) -> Option<&str> {
-    // The first occurrence of the characters so far.
+    // `start..end` is the first place in `text` that matches the characters of the secret read so far.
     let mut start = 0;
     let mut end = 0;
     for next in secret {

@@ -180,7 +180,8 @@ impl LinkStatus {
     }
 
     fn lock(&self) -> MutexGuard<'_, LinkSnapshot> {
-        // A reader that panicked cannot leave the plain data half changed in a way that matters.
+        // Ignore a poisoned mutex: the snapshot is plain data, which a panic cannot leave inconsistent in any
+        // harmful way.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

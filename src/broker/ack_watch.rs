@@ -6,7 +6,7 @@
 //! Others acknowledge only after more messages than their prefetch allows, so a stall ends the prefetch. That
 //! hurts a program whose handlers run in threads and take longer: one ACK may settle another's message.
 //!
-//! A NACK that delays its message settles nothing, but counts as an answer.
+//! A NACK that delays its message settles nothing, but counts as an acknowledgement.
 //!
 //! Bound: one entry for each session.
 
@@ -46,7 +46,7 @@ struct Watched {
     settled_bytes: u64,
     /// The session's count of delaying NACKs at the last check.
     delaying_nacks: u16,
-    /// The first check since the last acknowledgement at which the limit held messages back.
+    /// The first check since the last acknowledgement at which the limit blocked messages.
     holds_since: Option<Mono>,
 }
 
@@ -93,7 +93,7 @@ impl AckWatch {
 }
 
 impl Watched {
-    /// Returns how long the limit has held messages back without an acknowledgement.
+    /// Returns how long the limit has blocked messages without an acknowledgement.
     fn sample(&mut self, key: SessionKey, tables: SessionQueues<'_>, delays: &Delays, now: Mono) -> Duration {
         let session = tables.session(key);
         let settled_bytes = tables.of(key).map(|queue| queue.settled_bytes()).sum();
@@ -106,10 +106,11 @@ impl Watched {
         let has_in_flight = |queue: QueueKey| tables.queues[queue].unsettled() > delays.count(queue);
         let awaits_ack = match self.limit {
             AckLimit::Prefetch(messages) => session.inflight().count() >= messages,
-            // One large message can fill the window. Jobs of named queues do not count: they may take long.
+            // Check for any topic message in flight, as one large one can fill the window. Ignore jobs: they may
+            // take long.
             AckLimit::Window => session.queues(tables.groups).any(has_in_flight),
         };
-        // No ACK would bring the messages of a paused queue.
+        // Ignore the waiting messages of a paused queue, since no ACK would release them.
         let has_more = |queue: QueueKey| {
             delays.first_due(queue).is_some()
                 || (tables.queues[queue].has_waiting() && !delays.is_paused(queue))

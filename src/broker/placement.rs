@@ -2,7 +2,7 @@
 //!
 //! `$bridge/dc` is the queue of the link `dc`, with everything of normal priority. `$bridge/dc:high` and
 //! `$bridge/dc:low` are beside it where rules ask for them, and `$bridge/dc:live` where what is new is to
-//! overtake what has waited. No name of a link holds a colon, so none of these names can be that of another
+//! overtake what has waited. No name of a link contains a colon, so none of these names can be that of another
 //! link.
 //!
 //! A message joins one of them, whichever rules match it: the one that leaves first. Where no rule sets a

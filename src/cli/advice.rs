@@ -57,7 +57,7 @@ impl Advice {
         };
 
         let started = lookup::started_with(socket).unwrap_or_else(|| asked.clone());
-        // With another gateway's file alone, a command that deletes would be refused.
+        // Detect a lone `--config` that names another gateway's file: commands that delete refuse it.
         let has_only_other_file = asked.data_dir.is_none() && other_file::differs(asked, &started);
         let flags = flags_of(if has_only_other_file { &started } else { asked });
         let explicit_flags = if flags.is_empty() { flags_of(&started) } else { flags.clone() };
@@ -143,9 +143,10 @@ impl Advice {
     fn flags_for(&self, command: &[&str]) -> &[String] {
         let is_mosquittos = matches!(self.configuration, Configuration::Mosquitto { .. });
         match command {
-            // It does not search for a configuration.
+            // Use the explicit flags: the store command does not search for a configuration.
             [_, "store", ..] => &self.explicit_flags,
-            // These do not ask another user's gateway, and would read the installed configuration.
+            // Use the explicit flags: these commands do not ask another user's gateway for its configuration, and
+            // would read the installed one.
             [_, "check" | "cert", ..] | [_, "bridge", "test", ..] if is_mosquittos => &self.explicit_flags,
             _ => &self.flags,
         }

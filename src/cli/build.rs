@@ -31,7 +31,7 @@ fn main() {
 }
 
 fn commit() -> Option<String> {
-    // Sources that are unpacked inside another repository must not name a commit of that repository.
+    // Name no commit without our own `.git`: the sources may be unpacked inside another repository.
     if !Path::new(".git").exists() {
         return None;
     }
@@ -55,7 +55,7 @@ fn watch_head() {
 }
 
 fn rerun_if_changed(path: &str) {
-    // For cargo, a missing file has changed at every build.
+    // Watch only paths that exist: cargo treats a missing file as changed at every build.
     if Path::new(path).exists() {
         println!("cargo::rerun-if-changed={path}");
     }

@@ -16,7 +16,7 @@ pub fn message(error: &anyhow::Error) -> String {
     for cause in error.chain() {
         let of_client = cause.downcast_ref::<ClientError>();
         let text = of_client.map_or_else(|| cause.to_string(), of_gateway);
-        // Many errors name their cause themselves.
+        // Skip a cause whose text is already in the message: many errors quote their own cause.
         if !said.contains(&text) {
             said = if said.is_empty() { text } else { format!("{said}: {text}") };
         }
@@ -32,7 +32,7 @@ fn of_gateway(error: &ClientError) -> String {
         ClientError::Io(cause) if cause.kind() == ErrorKind::PermissionDenied => {
             "permission denied on the admin socket: run the command with sudo".to_owned()
         }
-        // The error of a remote gateway is complete in itself.
+        // Print only the inner error of a remote request, which is already a complete message.
         ClientError::Io(cause) if cause.get_ref().is_some() => cause.to_string(),
         _ => error.sentence(),
     }

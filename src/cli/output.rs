@@ -75,7 +75,7 @@ pub(crate) fn show_toml(text: &str) -> anyhow::Result<()> {
 pub(crate) fn safe_json(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
-        // A line end can only be layout, since JSON escapes those in strings.
+        // Escape unprintable characters but not white space, which can only be layout in JSON text.
         if is_unprintable(c) && !c.is_ascii_whitespace() {
             out += &format!("\\u{:04x}", u32::from(c));
         } else {
@@ -100,7 +100,7 @@ pub fn complain(text: &str) {
     note(&format!("tidegate: {text}\n"));
 }
 
-/// Asks on standard error, and reads the answer. Anything but yes is no.
+/// Asks on standard error, and reads the reply. Anything but yes is no.
 pub(crate) fn confirm(question: &str) -> io::Result<bool> {
     eprint!("{} ", fit(&format!("{question} [y/N]"), Screen::of(io::stderr())).trim_end());
     let mut answer = String::new();
@@ -117,7 +117,7 @@ fn toml_line(line: &str, columns: usize) -> String {
     if width(line) <= columns {
         return format!("{line}\n");
     }
-    // A `#` inside a string, as in a topic filter, begins no comment: the text before it does not parse.
+    // Find the `#` that begins the comment: the text before a `#` inside a string does not parse as TOML.
     let is_complete = |at: &usize| line[..*at].parse::<toml_edit::DocumentMut>().is_ok();
     let comment = line.match_indices('#').map(|(at, _)| at).find(is_complete);
     let Some(at) = comment else { return format!("{line}\n") };

@@ -8,7 +8,7 @@ const PACKAGED_CONFIG: &str = include_str!("../../cross/debian/tidegate.toml");
 /// Whether the package's unchanged file is the only one that was read.
 pub(crate) fn is_only_file(loaded: &Loaded) -> bool {
     let [file] = &loaded.files[..] else { return false };
-    // A pipe can be read only once.
+    // Compare only a regular file with the package's: a pipe can be read only once.
     file.is_file() && text::read(file, text::FILE_BYTES_MAX).is_ok_and(|text| is_unchanged(&text))
 }
 

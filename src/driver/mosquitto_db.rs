@@ -112,7 +112,8 @@ pub fn decide(settings: &Settings, recovered: &Recovered) -> Result<Decision, Ru
         (Some(stored), found) if stored.is_finished => {
             let has_changed = match found {
                 Some(Ok((_, digest))) => digest != stored.digest,
-                // Mosquitto replaces its file with one that only its own user can read.
+                // Compare file times if the file is unreadable: Mosquitto rewrites it so that only its own user
+                // can read it.
                 Some(Err(_)) => is_newer_than_store(path, &settings.store_path),
                 None => false,
             };

@@ -50,7 +50,8 @@ impl Signals {
                 _ = term.recv() => return "SIGTERM",
                 _ = int.recv() => return "SIGINT",
                 _ = hup.recv() => hangups.notify_one(),
-                // Scripts send these to Mosquitto, which then saves its data or logs its subscriptions.
+                // Ignore SIGUSR1 and SIGUSR2 with a hint: scripts for Mosquitto send them to save data or log
+                // subscriptions.
                 _ = usr1.recv() => info!("SIGUSR1 is ignored; for a backup, run: tidegate store backup FILE"),
                 _ = usr2.recv() => info!("SIGUSR2 is ignored; for the sessions, run: tidegate session list"),
             }
@@ -67,7 +68,7 @@ pub(crate) fn abort_on_panic() {
             return;
         }
         error!(%info, "bug: the process ends and can be restarted safely");
-        // The report waits for the reader of standard error, who may be stalled.
+        // Abort from a second thread after a delay, since the panic report can block on a stalled standard error.
         let _may_lack_a_thread = std::thread::Builder::new().spawn(|| {
             std::thread::sleep(crate::logging::LAST_LINES_WAIT);
             std::process::abort();

@@ -49,7 +49,7 @@ pub fn groups(root: &Path) -> Vec<Group> {
 }
 
 fn entries<T>(file: &Path, parse: impl Fn(&[&str]) -> Option<T>) -> Vec<T> {
-    // A person's full name may be in any code page.
+    // Tolerate bytes that are not UTF-8: a user's full name may be in any code page.
     let text = text::searchable(&text::read_bytes(file, text::FILE_BYTES_MAX).unwrap_or_default());
     text.lines().filter_map(|line| parse(&line.split(':').collect::<Vec<_>>())).collect()
 }

@@ -126,7 +126,7 @@ pub fn open_to_read(path: &Path) -> Result<File, LinkError> {
     let file = File::open(path)?;
     let target = file.metadata()?;
     let is_public = target.mode() & OTHERS_READ != 0;
-    // The pipe behind `/dev/stdin` has no path that could be checked.
+    // Skip the link check for other users than root, for public files, and for pipes, which have no path.
     if !geteuid().is_root() || is_public || target.file_type().is_fifo() {
         return Ok(file);
     }
@@ -135,7 +135,7 @@ pub fn open_to_read(path: &Path) -> Result<File, LinkError> {
         Err(LinkError::Untrusted(link)) if target.uid() != 0 && owns_target(&link) => return Ok(file),
         resolved => resolved?,
     };
-    // Opened anew, because the first attempt may have followed a link that is gone by now.
+    // Reopen the file by its resolved path: the first open may have followed a link that is gone by now.
     let (folder, name) = open_parent(&path)?;
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(openat(&folder, name, flags, Mode::empty())?.into())
@@ -147,7 +147,7 @@ pub fn open_to_read(path: &Path) -> Result<File, LinkError> {
 /// # Errors
 /// If the file cannot be opened, or if root would reach it through a link of another user.
 pub fn append_to(path: &Path, mode: u32) -> Result<File, LinkError> {
-    // A named pipe without a reader would block for ever.
+    // Open with `O_NONBLOCK`: a named pipe without a reader would block for ever.
     let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let mode = Mode::from_raw_mode(mode);
     if !geteuid().is_root() {

@@ -49,7 +49,7 @@ impl<'a> Listed<'a> {
         now: UnixTime,
     ) -> Option<Result<(), Error>> {
         let certificate = parse(self.0).ok().filter(|it| is_issuer(it, it))?;
-        // ring cannot verify its signature either.
+        // Reject a short RSA key first, and by name: ring cannot verify the certificate's self-signature either.
         if has_short_key(&certificate) {
             return Some(Err(CertificateError::Other(OtherError(Arc::new(ShortKey))).into()));
         }

@@ -43,7 +43,7 @@ pub fn upper_folder(path: &Path) -> io::Result<Option<PathBuf>> {
 
 fn upper_folder_in(mounted: &str, path: &Path) -> Option<PathBuf> {
     let holding = mounted.lines().filter_map(Mount::read).filter(|mount| path.starts_with(&mount.point));
-    // Of two mounts on the same point, the later one is on top.
+    // Take the longest mount point. Of two equal ones `max_by_key` takes the later, which is on top.
     let innermost = holding.max_by_key(|mount| mount.point.as_os_str().len())?;
     innermost.options.split(',').find_map(|option| option.strip_prefix("upperdir=")).map(unescaped)
 }

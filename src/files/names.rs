@@ -70,7 +70,7 @@ fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
         bytes.chunks(size).map(|unit| char::from_u32(number(unit))).collect::<Option<String>>()
     };
     match value.header.tag().0 {
-        // UTF8String; BMPString; UniversalString; strings of single bytes.
+        // Decode by ASN.1 tag: UTF8String, BMPString, UniversalString, and the strings of single bytes.
         12 => str::from_utf8(bytes).ok().map(str::to_owned),
         30 => wide(2),
         28 => wide(4),

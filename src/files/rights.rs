@@ -58,7 +58,7 @@ fn missing_folder(path: &Path) -> Option<PathBuf> {
 pub fn remedy(path: &Path, to_write: bool) -> String {
     let user = user_name(geteuid().as_raw());
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    // A folder that may not be entered hides whatever is in it.
+    // Look for a parent folder that this user may not enter: it hides the owner and mode of the file.
     let closed =
         path.ancestors().skip(1).find(|folder| fs::metadata(folder.join(".")).is_err() && folder.exists());
     let shown = closed.unwrap_or(&path);
@@ -94,7 +94,7 @@ pub fn close_to_others(path: &Path) -> Option<String> {
     let is_member = groups.any(|group| group.as_raw() == found.gid());
     let name = shell_word(&path);
     let close = vec![format!("chmod o= {name}")];
-    // Access is given first, so that nothing is closed if that fails.
+    // Grant this user access before closing the file to others, so that a failed grant closes nothing.
     let commands = if geteuid().is_root() || geteuid().as_raw() == found.uid() || is_member {
         close
     } else if may_change_group(&found) {
@@ -131,7 +131,7 @@ fn grant(path: &Path, found: &fs::Metadata, rights: &str) -> Vec<String> {
 
 /// Whether this user's group can get the file, without anybody else gaining or losing access.
 fn may_change_group(found: &fs::Metadata) -> bool {
-    // A folder's group may be all that protects the other files in it.
+    // Keep the group of a folder, whose other files it may protect, and of a file that its group reads.
     let needs_its_group = found.is_dir() || (found.gid() != 0 && found.mode() & 0o040 != 0);
     let user = user_name(geteuid().as_raw());
     !needs_its_group && has_own_group(&user, getegid().as_raw(), Path::new("/"))
@@ -140,7 +140,7 @@ fn may_change_group(found: &fs::Metadata) -> bool {
 /// The commands that let this user write the file or folder `found` at `path`, and a store in that folder.
 fn hand_over(path: &Path, found: &fs::Metadata) -> Vec<String> {
     let name = shell_word(path);
-    // `chown USER:` fails for a user that has only a number.
+    // Name the group explicitly: `chown USER:` fails for a user that has only a number.
     let owner = format!("{}:{}", user_name(geteuid().as_raw()), group_name(getegid().as_raw()));
     let option = if holds_a_store_and_no_key(path) { "-R " } else { "" };
     let mut commands = vec![format!("chown {option}{owner} {name}")];
@@ -149,7 +149,7 @@ fn hand_over(path: &Path, found: &fs::Metadata) -> Vec<String> {
         commands.push(format!("chmod u+rwX {name}"));
     }
     if found.is_dir() && fs::read_dir(path).is_err() {
-        // What else the folder holds is unknown, and may be a key.
+        // Change the owner of only the store's files: the folder cannot be listed, and may contain a key.
         commands
             .push(format!("find -H {name} -maxdepth 1 -name 'tidegate.db*' -exec chown -h {owner} {{}} +"));
     }

@@ -40,7 +40,7 @@ pub fn ca_warning(cas: &RootCertStore) -> Option<&'static str> {
 }
 
 fn has_p521_key(ca: &TrustAnchor<'_>) -> bool {
-    // The key of a trust anchor begins with the sequence that identifies its algorithm.
+    // Skip the DER header, to get the algorithm identifier with which a trust anchor's key begins.
     let algorithm = ca.subject_public_key_info.get(DER_HEADER_BYTES..).unwrap_or_default();
     algorithm.starts_with(alg_id::ECDSA_P521.as_ref())
 }

@@ -18,7 +18,7 @@ pub const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Why a text cannot be read. The message follows the name of the file.
 #[derive(Debug, thiserror::Error)]
 pub enum TextError {
-    /// The system has refused to open or read the file.
+    /// The system has failed to open or read the file.
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
     /// The file has more bytes than this bound.
@@ -128,7 +128,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
         _ => return after(&text, format!("is damaged UTF-16; {REMEDY}")),
     }
 
-    // Such a file would be one line, and with a comment at its start an ACL without rules.
+    // Reject lines that end in CR alone: they would be one line, which a leading comment hides entirely.
     let inner = text.trim();
     if inner.contains('\r') && !inner.contains('\n') {
         return whole(

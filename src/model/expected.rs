@@ -59,7 +59,7 @@ pub fn devices_memory(devices: &[ExpectedDevice]) -> usize {
     let mut names = BTreeSet::new();
     let mut bytes = 0;
     for device in devices {
-        // The state topic is kept twice.
+        // Count the state topic twice, because the broker keeps two copies of it.
         let topics = [&device.filter, &device.state_topic, &device.state_topic].into_iter().flatten();
         bytes += DEVICE_BYTES + heap_bytes(device.name.len());
         bytes += topics.map(|text| heap_bytes(text.len())).sum::<usize>();

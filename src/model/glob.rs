@@ -34,7 +34,7 @@ pub fn patterns_overlap(one: &str, other: &str) -> bool {
     let Some((head, tail)) = ends(one) else { return pattern_matches(other, one) };
     let Some((other_head, other_tail)) = ends(other) else { return pattern_matches(one, other) };
 
-    // The stars of each take up whatever the other has in its middle.
+    // Compare only the literal heads and tails: a `*` of one pattern can match the middle of the other.
     (head.starts_with(other_head) || other_head.starts_with(head))
         && (tail.ends_with(other_tail) || other_tail.ends_with(tail))
 }

@@ -86,7 +86,7 @@ impl Pool {
         bytes <= self.free()
     }
 
-    /// Whether `bytes` more fit and leave 1/`part` of the pool free for more important uses.
+    /// Whether `bytes` more fit and leave the pool's limit divided by `divisor` free for more important uses.
     #[inline]
     pub fn has_room_above(&self, bytes: usize, part: usize) -> bool {
         self.has_room(bytes.saturating_add(self.0.max / part))

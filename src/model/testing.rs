@@ -20,7 +20,7 @@ pub fn proptest_config() -> Config {
 pub fn say_skipped(reason: &str) {
     let test = std::panic::Location::caller();
     let line = format!("skipped, nothing was tested: {test}: {reason}\n");
-    // `cargo test` hides what `eprintln!` writes in a test that passes.
+    // Write to stderr directly: `cargo test` hides what `eprintln!` writes in a test that passes.
     std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
 }
 

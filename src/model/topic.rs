@@ -68,7 +68,7 @@ pub enum TopicError {
 #[inline]
 pub fn check_name(topic: &str, limits: &BrokerConfig) -> Result<(), TopicError> {
     check_length(topic, limits)?;
-    // The three forbidden bytes sort before letters, digits and `/`. So the smallest byte clears most topics.
+    // Search for `+`, `#` and NUL only if the smallest byte is that low: letters, digits and `/` are higher.
     if topic.bytes().fold(u8::MAX, u8::min) <= b'+' {
         match memchr3(b'+', b'#', 0, topic.as_bytes()) {
             Some(at) if topic.as_bytes()[at] == 0 => return Err(TopicError::NullCharacter),
@@ -196,7 +196,7 @@ pub fn intersection<'a>(one: &'a str, other: &'a str) -> Option<Cow<'a, str>> {
             _ => return None,
         }
     }
-    // A first level without a name, alone, is no topic.
+    // Join the common levels. An empty result counts as no intersection, since a topic is never empty.
     let both = both.join("/");
     (!both.is_empty()).then_some(Cow::Owned(both))
 }
@@ -226,7 +226,7 @@ fn check_length(text: &str, limits: &BrokerConfig) -> Result<(), TopicError> {
 #[inline]
 fn check_levels(text: &str, limits: &BrokerConfig) -> Result<(), TopicError> {
     let levels_max = usize::from(limits.topic_levels_max);
-    // Most topics have fewer bytes than they may have levels.
+    // Count the levels only if the text is long enough to exceed the limit, which most topics are not.
     if text.len() >= levels_max && memchr_iter(b'/', text.as_bytes()).count() >= levels_max {
         return Err(TopicError::TooManyLevels);
     }

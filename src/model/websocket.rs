@@ -110,8 +110,8 @@ impl Framing {
         }
     }
 
-    /// Unframes what was received: the payload moves to the front of `bytes`. What must be answered (pings)
-    /// goes to `answers`.
+    /// Unframes what was received: the payload moves to the front of `bytes`. The pongs for pings are appended to
+    /// `responses`.
     pub fn take(&mut self, bytes: &mut [u8], answers: &mut Vec<u8>) -> Taken {
         let mut read = 0;
         let mut payload = 0;
@@ -173,7 +173,7 @@ impl Framing {
 
     fn begin(&mut self, header: &FrameHeader, length: u64) -> Result<(), u16> {
         let is_extended = header.rsv1 || header.rsv2 || header.rsv3;
-        // Exactly one side masks its frames: the client (RFC 6455, 5.1).
+        // Require a mask on a client's frames, and none on a server's (RFC 6455, 5.1).
         let is_masked_wrongly = header.mask.is_some() == self.masks.is_some();
         if is_extended || is_masked_wrongly {
             return Err(CLOSE_PROTOCOL_ERROR);
@@ -210,7 +210,7 @@ impl Framing {
         Ok(())
     }
 
-    /// Finishes the current frame if it is complete, and answers a ping. For a close frame, returns the code
+    /// Finishes the current frame if it is complete, and responds to a ping. For a close frame, returns the code
     /// to close with.
     fn frame_end(&mut self, answers: &mut Vec<u8>) -> Option<u16> {
         let (kind, 0, _) = self.inside? else { return None };
@@ -227,7 +227,7 @@ impl Framing {
     }
 }
 
-/// The code that answers a close frame.
+/// The close code with which to respond to a close frame.
 fn close_answer(payload: &[u8]) -> u16 {
     let Some((code, reason)) = payload.split_first_chunk::<2>() else {
         return if payload.is_empty() { CLOSE_NORMAL } else { CLOSE_PROTOCOL_ERROR };

@@ -36,7 +36,7 @@ pub struct BadHeader;
 /// When `bytes` cannot be the start of a valid header.
 pub fn parse(bytes: &[u8]) -> Result<Parsed, BadHeader> {
     if bytes.len() < PREFIX_BYTES {
-        // A client without a proxy may send less than a header, and must not wait for the login timeout.
+        // Reject a wrong prefix at once: a client without a proxy may send less than a header, and would time out.
         let can_begin_with = |start: &[u8]| bytes.iter().zip(start).all(|(byte, wanted)| byte == wanted);
         if !can_begin_with(SIGNATURE) && !can_begin_with(b"PROXY ") {
             return Err(BadHeader);
@@ -52,7 +52,7 @@ fn v1(bytes: &[u8]) -> Result<Parsed, BadHeader> {
     }
     let Some(line) = bytes.strip_suffix(b"\r\n") else {
         let room = bytes.len() < V1_BYTES_MAX && !bytes.contains(&b'\n');
-        // The end of the line is at least one byte away, and nothing says where.
+        // Ask for one more byte at a time, since a version 1 header does not announce its length.
         return if room { Ok(Parsed::More(1)) } else { Err(BadHeader) };
     };
     let line = std::str::from_utf8(line).map_err(|_| BadHeader)?;
@@ -92,7 +92,7 @@ fn v2(bytes: &[u8]) -> Result<Parsed, BadHeader> {
     if addresses.len() < length {
         return Ok(Parsed::More(length - addresses.len()));
     }
-    // The proxy's own connection, such as a health check.
+    // Report no address for the command LOCAL: the proxy's own connection, such as a health check.
     if fixed[12] == 0x20 {
         return Ok(Parsed::Done(None));
     }

@@ -34,7 +34,8 @@ impl KeyHashes {
                 hashes.add(section, 0, table, |_| true);
             }
             for (index, (_, table)) in elements(item).into_iter().flatten().enumerate() {
-                // Topic rules are sorted, so their indexes are not those of the files.
+                // Count every key of a topic rule as notable: the rules are sorted, so their indexes differ from
+                // the files'.
                 let is_sorted = section == "topic_rule";
                 hashes.add(section, index, table, |key| {
                     is_sorted || loaded.is_set(&format!("{section}[{index}].{key}"))

@@ -39,7 +39,7 @@ const SECTIONS: [&str; 23] = [
 /// What to write in place of `name`, which the section `schema` does not have.
 pub(crate) fn for_key(name: &str, schema: &str) -> String {
     let known = keys_of(schema);
-    // Mosquitto calls a rule's filter its `topic`.
+    // Suggest `filter` for `topic`, which is Mosquitto's word for a rule's filter.
     if name == "topic" && known.contains(&"filter") {
         return "did you mean \"filter\"?".to_owned();
     }

@@ -113,7 +113,8 @@ impl Loaded {
             LimitSource::Rule(at) => Some(format!("queue_rule[{at}]")),
             LimitSource::Table(at) => Some(format!("bridge_queue[{at}]")),
             LimitSource::Definition(at) => {
-                // On a mosquitto.conf, a definition for dead letters is inserted among the written ones.
+                // Find the written definition by name: for a mosquitto.conf, an inserted one for dead letters
+                // shifts the indexes.
                 let mut written = self.effective.queue_def.iter().take(at + 1);
                 let at = written.rposition(|def| *def.name == *config.queue_defs[at].name);
                 at.map(|at| format!("queue_def[{at}]"))
@@ -174,7 +175,7 @@ fn is_exempt(name: &str, key: LimitKey, resolved: &ResolvedLimits, config: &Brok
         return true;
     }
 
-    // Nothing before the first match can match.
+    // Search the rules or definitions from the first match on: no earlier one matches this queue.
     let queue = BridgeQueue::parse(name);
     let is_in_list = match (resolved.first_match, &queue) {
         (LimitSource::Rule(first), Some(queue)) => {

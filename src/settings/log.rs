@@ -62,7 +62,8 @@ impl LogSettings {
             return Err(DirectiveError::Empty);
         }
         for word in directives.iter().filter(|one| !one.contains('=')) {
-            // tracing would read a misspelt level as the name of a target, and log nothing else.
+            // Reject a word that is neither a level nor a target: tracing would take it for a target, and log
+            // nothing else.
             let is_part = word.starts_with("tidegate") || word.contains("::");
             if !is_part && word.parse::<LevelFilter>().is_err() {
                 let near = match word.to_ascii_lowercase().as_str() {

@@ -21,7 +21,7 @@ pub(crate) fn machine_id() -> Option<String> {
 /// Memory that this process may use, in bytes: the machine's, or the lowest limit of the control groups that
 /// it is in.
 pub fn memory_bytes() -> Option<u64> {
-    // A 32-bit process cannot use more than its address space.
+    // Cap the machine's memory at the address space, for 32-bit processes.
     let machine = installed(&std::fs::read_to_string("/proc/meminfo").ok()?)?.min(usize::MAX as u64);
     let group = std::fs::read_to_string("/proc/self/cgroup").ok();
     let limit = group.as_deref().and_then(own_group).and_then(|name| group_limit(Path::new(GROUPS), name));

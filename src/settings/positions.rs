@@ -1,4 +1,4 @@
-//! Walks one TOML file: refuses keys that do not exist and notes on which line each key stands.
+//! Walks one TOML file: rejects keys that do not exist, and records the line of each key.
 //!
 //! The `config` crate parses each file but keeps no positions; this pass over the same text provides them.
 

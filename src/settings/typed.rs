@@ -66,7 +66,8 @@ fn without_section(name: &str) -> Vec<String> {
     }
     let name = translated(name).unwrap_or(name);
     let plain = plain_keys_named(name);
-    // Scripts that connect to the gateway keep its `url` and their `password` in such variables.
+    // Suggest no listener or bridge key for a single word: scripts keep their own `url` or `password` in such
+    // variables.
     if !plain.is_empty() || !name.contains('_') {
         return plain;
     }

@@ -54,7 +54,7 @@ counters! {
     checkpoints_failed,
     /// Messages moved to the cold tier, counted per queue.
     messages_folded,
-    /// Packs of messages that several queues wanted, each stored once.
+    /// Shared blocks written: messages that several queues wanted, each stored once.
     packs_written,
     /// Segments removed from the cold tier.
     segments_removed,
@@ -70,7 +70,7 @@ counters! {
     segments_damaged,
     /// Times that space was given back to the disk.
     compactions,
-    /// Page requests answered.
+    /// Page requests served.
     pages_loaded,
     /// Messages in the loaded pages.
     page_messages,

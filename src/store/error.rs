@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use rustix::io::Errno;
 
-/// Why the store cannot be opened, has stopped, or refuses a request.
+/// Why the store cannot be opened, has stopped, or rejects a request.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process holds the file's lock.
@@ -32,7 +32,7 @@ pub enum StoreError {
         /// The system's error.
         source: std::io::Error,
     },
-    /// The cold tier refused an operation.
+    /// The cold tier rejected an operation.
     #[error("the store's database cannot {what}: {detail}")]
     Database {
         /// The operation, as an infinitive.
@@ -40,7 +40,7 @@ pub enum StoreError {
         /// redb's message.
         detail: String,
     },
-    /// The cold tier refuses everything after an earlier error, until it is reopened.
+    /// The cold tier fails every call after an earlier error, until it is reopened.
     #[error("the store's database cannot {what}: it has failed before")]
     Interrupted {
         /// The operation, as an infinitive.
@@ -66,11 +66,11 @@ impl StoreError {
         move |source| Self::Io { what, source }
     }
 
-    /// The advice to append if the disk may refuse all writes, and otherwise nothing. Once ext4 has lost a
-    /// write to its journal, it answers EROFS until a reboot, or with Linux 6.6 to 6.14 EIO.
+    /// The advice to append if the disk may reject all writes, and otherwise nothing. Once ext4 has lost a
+    /// write to its journal, it returns EROFS until a reboot, or with Linux 6.6 to 6.14 EIO.
     pub fn reboot_advice(&self) -> Option<&'static str> {
         let Self::Io { source, .. } = self else { return None };
-        // The database wraps the errors of its writes.
+        // Unwrap the system's error, which the database backend wraps when a write fails.
         let cause = source.get_ref().and_then(|inner| inner.downcast_ref()).unwrap_or(source);
         matches!(Errno::from_io_error(cause), Some(Errno::ROFS | Errno::IO)).then_some(
             "; if dmesg shows errors of its disk, reboot: Linux may refuse all writes to it until then",

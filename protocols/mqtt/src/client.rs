@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use core::num::NonZeroU16;
 use thiserror::Error;
 
-/// Most SUBSCRIBE and UNSUBSCRIBE packets that a client has unanswered.
+/// Most SUBSCRIBE and UNSUBSCRIBE packets that a client has unacknowledged.
 pub const REQUESTS_MAX: u16 = 64;
 
 const MESSAGE: u8 = 0;
@@ -113,7 +113,7 @@ impl PacketIds {
 /// Why a client did not write a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ClientError {
-    /// As many packets as allowed are unanswered; the call may be repeated after the next acknowledgement.
+    /// As many packets as allowed are in flight; the call may be repeated after the next acknowledgement.
     #[error("too many unanswered packets")]
     WindowFull,
     /// The packet cannot be encoded.
@@ -231,7 +231,7 @@ impl Client {
         Disconnect { reason, properties }.encode(self.version, out)
     }
 
-    /// Takes the packet that `input` starts with, and releases the identifier that it is the last word on.
+    /// Takes the packet that `input` starts with, and releases the identifier whose exchange it completes.
     /// CONNACK shrinks the window to the server's Receive Maximum.
     ///
     /// # Errors
@@ -244,7 +244,7 @@ impl Client {
         Ok(decoded)
     }
 
-    /// Writes what the protocol answers to a packet: PUBACK, PUBREC, PUBREL, PUBCOMP or nothing.
+    /// Writes the acknowledgement that a packet requires: PUBACK, PUBREC, PUBREL, PUBCOMP or nothing.
     ///
     /// # Errors
     /// [`EncodeError`].

@@ -131,7 +131,7 @@ pub enum ProtocolViolation {
     /// Authentication Data comes without Authentication Method (MQTT 5.0, 3.1.2.11.10).
     #[error("authentication data without authentication method")]
     AuthenticationMethodMissing,
-    /// SUBSCRIBE or UNSUBSCRIBE without a filter `[MQTT-3.8.3-2]`, `[MQTT-3.10.3-2]`, or their answer without
+    /// SUBSCRIBE or UNSUBSCRIBE without a filter `[MQTT-3.8.3-2]`, `[MQTT-3.10.3-2]`, or their ack without
     /// a code.
     #[error("the list of filters or codes is empty")]
     EmptyList,

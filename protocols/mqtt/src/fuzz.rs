@@ -57,8 +57,8 @@ fn check_prefixes(version: Version, packet: &[u8]) {
     }
 }
 
-/// Plays `input` to a connection. Its first byte chooses how the server answers; the rest is what the client
-/// sends. Every answer must be a packet of the connection's version.
+/// Plays `input` to a connection. Its first byte chooses how the server responds; the rest is what the client
+/// sends. Every response must be a packet of the connection's version.
 pub fn fuzz_connection(input: &[u8]) {
     let Some((&choice, mut input)) = input.split_first() else {
         return;
@@ -90,7 +90,7 @@ pub fn fuzz_connection(input: &[u8]) {
     }
 }
 
-/// Answers as a broker would, slowly if the choice says so.
+/// Responds as a broker would, slowly if the choice says so.
 fn answer(connection: &mut Connection, event: &Event<'_>, choice: u8, out: &mut Vec<u8>, now: u64) {
     let slow = choice & 1 != 0;
     match event {

@@ -15,12 +15,12 @@
 //!
 //! ```
 //! use tidegate_mqtt::connection::Acceptance;
-//! use tidegate_mqtt::{Connection, ConnectionLimits, Event, ReasonCode, Received, Violation};
+//! use tidegate_mqtt::{Connection, ConnectionLimits, Event, ReasonCode, ReceiveOutcome, Violation};
 //!
 //! /// Handles what has arrived at `now` milliseconds and returns how much of it was consumed.
 //! fn drive(conn: &mut Connection, input: &[u8], out: &mut Vec<u8>, now: u64) -> Result<usize, Violation> {
 //!     let mut done = 0;
-//!     while let Received::Event { consumed, event } = conn.receive(&input[done..], now)? {
+//!     while let ReceiveOutcome::Event { consumed, event } = conn.receive(&input[done..], now)? {
 //!         match event {
 //!             Event::Connect(_) => {
 //!                 if conn.accept(out, &Acceptance::default(), now).is_err() {

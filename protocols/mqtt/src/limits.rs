@@ -1,6 +1,6 @@
 //! The named limits of a connection and of the decoder. The last word of a name is its unit.
 
-/// Bounds that the decoder holds a peer to.
+/// Bounds that the decoder enforces on a peer.
 ///
 /// `packet_bytes_max` is applied to the fixed header, before the body has arrived. A decoded packet borrows
 /// from the input, so a packet costs no memory beside the buffer it lies in.
@@ -54,7 +54,7 @@ pub struct ConnectionLimits {
     pub outbound_aliases_max: u16,
     /// Bytes of topic names held for outbound aliases, in total.
     pub outbound_alias_bytes_max: u32,
-    /// Whether MQTT 3.1 clients are held to client identifiers of at most 23 bytes (MQTT 3.1, "CONNECT").
+    /// Whether MQTT 3.1 clients are limited to client identifiers of at most 23 bytes (MQTT 3.1, "CONNECT").
     pub v31_short_client_ids: bool,
 }
 
@@ -79,13 +79,14 @@ impl ConnectionLimits {
     /// Most heap bytes that one connection holds under these limits, apart from the driver's buffers and from
     /// identifiers that [`crate::Connection::seed_inbound`] is given.
     pub const fn heap_bytes_max(&self) -> usize {
-        // Half of the slots of 4 bytes are free, and growing holds the old table beside the new one.
+        // Count two 4-byte slots for each identifier, since the table is at most half full. The sum adds half
+        // again for the old table while it grows.
         let ids =
             larger(self.inflight_publishes_max, self.unreleased_publishes_max).next_power_of_two() * 2 * 4;
-        // Lists of aliases grow by doubling; an entry has at most 24 bytes.
+        // Count 24 bytes for each topic alias, and twice that because the lists grow by doubling.
         let aliases = (self.inbound_aliases_max as usize + self.outbound_aliases_max as usize) * 2 * 24;
         let topics = self.inbound_alias_bytes_max as usize + self.outbound_alias_bytes_max as usize;
-        // The authentication method, and the structure that holds the rare parts together.
+        // Count a whole CONNECT for the authentication method. The sum adds 256 bytes for `Extras`.
         let method = self.login_packet_bytes_max as usize;
         ids + ids / 2 + aliases + topics + method + 256
     }

@@ -281,7 +281,7 @@ pub struct SubscribeFilters<'a> {
 
 impl<'a> SubscribeFilters<'a> {
     pub(crate) fn parse(rest: &'a [u8], version: Version, filters_max: u16) -> Result<Self, DecodeError> {
-        // MQTT 3.1 calls the upper bits "not used"; 3.1.1 requires them to be 0 [MQTT-3.8.3-4 of MQTT 3.1.1].
+        // Mask the upper option bits in MQTT 3.1, which ignores them. 3.1.1 requires 0 [MQTT-3.8.3-4 of MQTT 3.1.1].
         let mask = if version == Version::V31 { 0x03 } else { 0xff };
         let filters = SubscribeFilters { reader: Reader::new(rest), mask };
         let mut unread = filters;

@@ -89,7 +89,7 @@ impl Summary {
     fn connack(&mut self, mut body: Reader<'_>) -> Result<(), DecodeError> {
         self.field("session_present", body.u8()? & 1 == 1);
         let code = body.u8()?;
-        // No code but 0 is both a return code of MQTT 3.x and a reason code of CONNACK in MQTT 5.0.
+        // Try the code as a return code of MQTT 3.x first: only 0 is also a CONNACK reason code of MQTT 5.0.
         match ConnectReturnCode::from_byte(code) {
             Some(known) => self.named_reason(known.reason().name(), code),
             None => self.reason(code),

@@ -94,7 +94,7 @@ fn holds_wildcard_or_nul(bytes: &[u8]) -> bool {
 /// Not 0 if one of eight bytes is `+`, `#` or 0.
 #[inline]
 const fn suspects(bytes: [u8; 8]) -> u64 {
-    // The two wildcards differ in this bit only.
+    // The one bit in which `+` and `#` differ: with it masked, one comparison finds both.
     const DIFFERENCE: u64 = u64::from_ne_bytes([b'+' ^ b'#'; 8]);
     const HASHES: u64 = u64::from_ne_bytes([b'#'; 8]);
     let word = u64::from_ne_bytes(bytes);

@@ -13,18 +13,18 @@
 //! * [`fuzz`]: entry points for fuzzers.
 //!
 //! ```
-//! use tidegate_stomp::connection::{Acceptance, Failure};
-//! use tidegate_stomp::{Connection, ConnectionLimits, ConnectionOptions, Event, Received, Violation};
+//! use tidegate_stomp::connection::{Acceptance, ErrorText};
+//! use tidegate_stomp::{Connection, ConnectionLimits, ConnectionOptions, Event, ReceiveOutcome, Violation};
 //!
 //! /// Handles what has arrived at `now` milliseconds and returns how much of it was consumed.
 //! fn drive(conn: &mut Connection, input: &[u8], out: &mut Vec<u8>, now: u64) -> Result<usize, Violation> {
 //!     let mut done = 0;
-//!     while let Received::Event { consumed, event } = conn.receive(&input[done..], now)? {
+//!     while let ReceiveOutcome::Event { consumed, event } = conn.receive(&input[done..], now)? {
 //!         match event {
 //!             Event::Connect(_) => {
 //!                 let acceptance = Acceptance { session: 0x5eed, server: Some("example/1.0") };
 //!                 if conn.accept(out, &acceptance, now).is_err() {
-//!                     conn.fail(out, None, &Failure { message: "no room", detail: "" }, now);
+//!                     conn.fail(out, None, &ErrorText { message: "no room", detail: "" }, now);
 //!                 }
 //!             }
 //!             Event::Send(send) => {

@@ -2,7 +2,7 @@
 
 use crate::types::HeartBeat;
 
-/// Bounds that the decoder holds a peer to, while it reads. A decoded frame borrows from the input, so a
+/// Bounds that the decoder enforces on a peer, while it reads. A decoded frame borrows from the input, so a
 /// frame costs no memory beside the buffer it lies in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeLimits {
@@ -62,7 +62,7 @@ pub struct ConnectionLimits {
     pub login: DecodeLimits,
     /// Time in milliseconds from the opening of the connection to its acceptance, whatever arrives meanwhile.
     pub login_ms_max: u32,
-    /// Time in milliseconds that the end of a conversation waits for receipts of earlier frames.
+    /// Time in milliseconds that a closing connection waits for receipts of earlier frames.
     pub closing_ms_max: u32,
     /// Most receipts that are asked for and not written; more are back-pressure
     /// ([`crate::Received::Blocked`]).
@@ -109,16 +109,16 @@ impl ConnectionLimits {
     /// Most heap bytes that one connection holds under these limits, apart from the driver's buffers.
     pub const fn heap_bytes_max(&self) -> usize {
         let line = self.decode.header_line_bytes_max as usize;
-        // Lists grow by doubling, and the old list lies beside the new one meanwhile.
+        // Count each 24-byte receipt entry three times: a growing list briefly exists in both sizes.
         let receipts = self.receipts_max as usize * 24 * 3 + self.receipt_bytes_max as usize + line;
-        // A node of a tree is at least half full, and has its keys and values beside 12 pointers for 11
+        // Count each subscription three times: a B-tree node may be half empty, and has 12 pointers beside its 11
         // entries.
         let subscriptions = self.subscriptions_max as usize * 64 * 3;
         let deliveries = self.deliveries_max as usize * (32 * 2 + 24);
-        // The list of the last acknowledgement, and the lists of what transactions have acknowledged.
+        // Count the tags of the last ACK (8 bytes each) and the keys that transactions keep (16 bytes each).
         let settled = self.deliveries_max as usize * (8 + 16) * 3;
         let transactions = self.transactions_max as usize * 64 * 3;
-        // The receipt of a faulty frame, then the encoded ERROR.
+        // Count the receipt of a faulty frame twice: once as it is kept, and once in the encoded ERROR.
         let closing = 2 * line + 4096;
         receipts
             + subscriptions
@@ -135,7 +135,7 @@ impl ConnectionLimits {
 pub struct ConnectionOptions {
     /// Whether a line feed follows each frame. Some clients wait for it, some devices cannot read it.
     pub trailing_lf: bool,
-    /// Whether CONNECT without `host` is refused since STOMP 1.1. The specification requires it of clients,
+    /// Whether CONNECT without `host` is rejected since STOMP 1.1. The specification requires it of clients,
     /// and many leave it out.
     pub host_required: bool,
     /// The heart-beat that the server offers and asks for.
@@ -164,7 +164,7 @@ impl Default for ConnectionOptions {
 pub struct ConnectionSettings {
     /// Bounds.
     pub limits: ConnectionLimits,
-    /// Wishes.
+    /// The options, such as the heart-beat.
     pub options: ConnectionOptions,
 }
 

@@ -59,7 +59,7 @@ impl Syntax {
         };
         let colon = memchr(b':', line).ok_or(Malformed::NoColon)?;
         let name = line[..colon].trim_ascii();
-        // Spaces are a name where nothing is trimmed; a CONNECT may turn out to be one of STOMP 1.0.
+        // Reject a name of only spaces in STOMP 1.0, which trims names, and in CONNECT, which may be 1.0.
         let trimmed_away = name.is_empty() && matches!(self, Syntax::V10 | Syntax::Plain);
         if colon == 0 || trimmed_away {
             return Err(Malformed::EmptyName);

@@ -138,7 +138,7 @@ impl Command {
         self != Command::Nack || version != Version::V10
     }
 
-    /// Whether the command opens a conversation: CONNECT or STOMP.
+    /// Whether the command opens a connection: CONNECT or STOMP.
     pub const fn is_connect(self) -> bool {
         matches!(self, Command::Connect | Command::Stomp)
     }

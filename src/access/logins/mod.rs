@@ -11,7 +11,7 @@
 //! A password that was found right is remembered by a keyed hash, so that a thousand devices that come back
 //! at a time do not wait for a thousand slow hashes. Wrong passwords are bounded for each address. Only a
 //! client whose address has used the remembered password is exempt. From any other address it waits in line
-//! like a wrong one, so the time of the answer reveals nothing before the attempt is counted. Bounds:
+//! like a wrong one, so the time of the response reveals nothing before the attempt is counted. Bounds:
 //! [`WAITING_MAX`], [`WAITING_BYTES_MAX`], [`LOGIN_BYTES_MAX`], [`VERIFIED_MAX`].
 
 mod queue;
@@ -331,7 +331,7 @@ impl Gate {
                 self.limiter.wrong_password(job.login.address, job.cache_key, now);
                 Err(Denied::Credentials)
             }
-            // A token is checked each time, because it may become valid when the clock is set.
+            // Count a bad token as a failure, but do not cache it: it may become valid when the clock is set.
             CheckOutcome::Denied(denied) => {
                 self.limiter.failed(job.login.address, now);
                 Err(denied)
@@ -412,7 +412,7 @@ pub fn address_key(octets: &[u8]) -> AddressKey {
         16 => key[..8].copy_from_slice(&octets[..8]),
         _ => return AddressKey(None),
     }
-    // Keeps IPv4 addresses apart from IPv6 networks.
+    // Set a marker bit in the key of an IPv4 address, so that it never equals that of an IPv6 network.
     let ipv4_mark: u128 = if octets.len() == 4 { 1 << 40 } else { 0 };
     AddressKey(Some(u128::from_be_bytes(key) | ipv4_mark))
 }

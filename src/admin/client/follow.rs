@@ -27,7 +27,7 @@ pub fn follow(socket: &Path, path: &str) -> Result<StreamedResponse, ClientError
     let mut stream = connect(socket)?;
     stream.set_read_timeout(Some(SILENCE_MAX))?;
     stream.set_write_timeout(Some(SILENCE_MAX))?;
-    // HTTP/1.0 has no chunked encoding, so the body is simply everything up to the end of the connection.
+    // Request HTTP/1.0, which has no chunked encoding: the body is all bytes up to the end of the connection.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
     let mut answer = StreamedResponse(BufReader::new(stream));
     let code = answer.head()?;
@@ -50,7 +50,7 @@ impl StreamedResponse {
         Ok(Head::parse(&head)?.code)
     }
 
-    /// The next line without its end; `None`: the answer is over.
+    /// The next line without its end; `None`: the response has ended.
     ///
     /// # Errors
     /// Those of the socket; `InvalidData` for a line that is too long or no text.

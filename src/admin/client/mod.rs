@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Largest answer in bytes.
+/// Largest response in bytes.
 pub const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 /// Milliseconds for a whole exchange; more than the server needs to find that its broker is stalled.
@@ -27,12 +27,12 @@ pub enum ClientError {
     /// An error of the socket.
     #[error("cannot read from the admin interface: {0}")]
     Io(#[from] io::Error),
-    /// An answer other than 200.
+    /// The response has a status code other than 200.
     #[error("the admin interface returned {code}: {body}")]
     Refused {
         /// HTTP status code.
         code: u16,
-        /// The answer's body.
+        /// The response's body.
         body: String,
     },
     /// The response is malformed.

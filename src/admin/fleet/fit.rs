@@ -1,8 +1,8 @@
-//! Cuts a remote answer to its size. Pure.
+//! Truncates the response to a remote request to its size limit. Pure.
 //!
-//! A site in lasting trouble has the longest lists, just when it is asked. So lists lose their least important
-//! entries until the answer fits, and the field `omitted` counts them by the path of their list. The JSON keeps
-//! its form, so that it is read like a whole answer.
+//! A site with persistent problems has the longest lists, just when it is queried. So lists lose their least
+//! important entries until the response fits, and the field `omitted` counts them by the path of their list. The
+//! JSON keeps its form, so that it is read like a whole response.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,10 +14,10 @@ use tidegate_model::refusals::text::plain;
 
 use crate::request::queues::QueueLine;
 
-/// The entries that an answer lacks, by the path of their list, such as `health.problems`.
+/// The entries that a response lacks, by the path of their list, such as `health.problems`.
 pub type Omitted = BTreeMap<String, u64>;
 
-/// The field of an answer with its [`Omitted`].
+/// The field of a response with its [`Omitted`].
 const OMITTED: &str = "omitted";
 /// The room that is kept for that field.
 const OMITTED_BYTES_MAX: usize = 1 << 10;
@@ -26,7 +26,7 @@ const ENTRY_BYTES_MAX: usize = 8 << 10;
 /// A smaller value stays whole. It may be a code, or a list of fixed length.
 const CUT_BYTES_MIN: usize = 256;
 
-/// The type of an answer, as far as it decides how that is cut.
+/// The type of a response, as far as it decides how that is cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AnswerKind {
     /// A list of [`QueueLine`], sorted by name.
@@ -39,7 +39,7 @@ pub(crate) enum AnswerKind {
 }
 
 impl AnswerKind {
-    /// What `route` answers with.
+    /// The kind of response that `route` returns.
     pub(crate) fn of(route: &str) -> Self {
         match route {
             "/queues" => Self::QueueLines,
@@ -50,7 +50,7 @@ impl AnswerKind {
         }
     }
 
-    /// The JSON pointer of the list, if the answer allows no further field. The first entry of that list then
+    /// The JSON pointer of the list, if the response allows no further field. The first entry of that list then
     /// has the field [`OMITTED`].
     fn bare_list(self) -> Option<&'static str> {
         match self {
@@ -70,7 +70,7 @@ impl AnswerKind {
     }
 }
 
-/// The answer `body` in at most `bytes_max`.
+/// Truncates the response `body` to at most `bytes_max`.
 pub(crate) fn fit(kind: AnswerKind, body: String, bytes_max: usize) -> String {
     if body.len() <= bytes_max {
         return body;
@@ -91,7 +91,7 @@ pub(crate) fn fit(kind: AnswerKind, body: String, bytes_max: usize) -> String {
         return answer.to_string();
     }
 
-    // The lists of an overview's history belong together, and only the web UI shows them.
+    // Drop an overview's history as a whole: its lists must have equal lengths, and only the web UI shows them.
     if let Some(history) = answer.as_object_mut().and_then(|fields| fields.remove("history")) {
         omitted.insert("history".to_owned(), history["up"].as_array().map_or(0, Vec::len) as u64);
     }
@@ -112,7 +112,7 @@ pub(crate) fn fit(kind: AnswerKind, body: String, bytes_max: usize) -> String {
     answer.to_string()
 }
 
-/// What the answer `body` lacks. Empty if it is whole.
+/// What the response `body` lacks. Empty if it is whole.
 pub fn omitted(body: &str) -> Omitted {
     let answer: Value = serde_json::from_str(body).unwrap_or_default();
     let bare = [AnswerKind::QueueLines, AnswerKind::Peek];
@@ -121,7 +121,7 @@ pub fn omitted(body: &str) -> Omitted {
     found.and_then(|counts| serde_json::from_value(counts.clone()).ok()).unwrap_or_default()
 }
 
-/// Cuts `value`, which is at `path` in the answer, to `room` bytes.
+/// Cuts `value`, which is at `path` in the response, to `room` bytes.
 fn cut(kind: AnswerKind, value: &mut Value, path: &str, room: usize, omitted: &mut Omitted) {
     if bytes(value) <= room.max(CUT_BYTES_MIN) {
         return;
@@ -129,7 +129,7 @@ fn cut(kind: AnswerKind, value: &mut Value, path: &str, room: usize, omitted: &m
     match value {
         Value::Object(fields) => cut_fields(kind, fields, path, room, omitted),
         Value::Array(entries) => cut_list(kind, entries, path, room, omitted),
-        // JSON's escapes can double the length of a plain text.
+        // Cut the string to half of the room: JSON escapes can double its length.
         Value::String(text) => *text = plain(text, room.saturating_sub(r#""""#.len()) / 2).into(),
         _ => {}
     }
@@ -164,7 +164,7 @@ fn cut_list(kind: AnswerKind, entries: &mut Vec<Value>, path: &str, room: usize,
     let mut used = "[]".len();
     for at in order {
         let mut within = Omitted::new();
-        // A list within a list is a pair, such as a user property.
+        // Never cut a nested list: it is a pair, such as a user property.
         if !entries[at].is_array() {
             cut(kind, &mut entries[at], path, ENTRY_BYTES_MAX, &mut within);
         }

@@ -12,7 +12,7 @@
 //! | `exporter` | serves those metrics over HTTP |
 //! | `request` | the wire format of a remote request and its response; pure |
 //! | `fit` | cuts a response to its size; pure |
-//! | `requester`, `responder` | send and answer remote requests |
+//! | `requester`, `responder` | send remote requests, and respond to them |
 //!
 //! Remote requests are read-only and never return payloads. Reports are untrusted input: their sizes are
 //! bounded and their texts escaped.

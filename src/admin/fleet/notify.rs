@@ -22,14 +22,14 @@ pub async fn publish_reports(
 ) {
     let mut first = Some(first);
     loop {
-        // After a timeout the next round tries again.
+        // Skip this sample if the overview request times out; the next round retries.
         if let Ok(overview) = broker.overview().await
             && let Some(report) = reporter.sample(&overview)
         {
             link.report(report.to_json().into());
         }
         if let Some(first) = first.take() {
-            // The bridge may have stopped waiting.
+            // Signal the first attempt. Ignore a send error: the bridge may have stopped waiting.
             let _nobody_waits = first.send(());
         }
         tokio::select! {

@@ -63,7 +63,7 @@ pub struct Report {
     pub dropped: u64,
     /// Messages that matched no bridge and no subscriber since the start.
     pub unmatched: u64,
-    /// The ledger of each bridge, by its name. Terms that are 0 are left out, since uplinks are metered.
+    /// The ledger of each bridge, by its name. Counters that are 0 are left out, since uplinks are metered.
     pub bridges: BTreeMap<String, BTreeMap<String, u64>>,
     /// Messages lost to damage of the store; `None`: an unknown number.
     pub lost: Option<u64>,

@@ -67,7 +67,7 @@ impl Reporter {
         self.follow_date(overview.gateway.started);
         self.count_offline_time(is_up, overview.now);
         let report = self.report(overview);
-        // During an outage every sample renews the report, so that the first one sent afterwards is fresh.
+        // Skip a report that is not due, unless the bridge is offline: the first one after an outage must be fresh.
         if is_up && !self.is_due(&report, overview) {
             return None;
         }
@@ -134,7 +134,7 @@ impl Reporter {
     }
 
     fn report(&mut self, overview: &Overview) -> Report {
-        // This bridge carries the report, so it is connected whenever the report arrives.
+        // Leave out the outage of the reporting link: it is connected whenever the report arrives.
         let problems: Vec<_> =
             overview.health.problems.iter().filter(|one| !one.is_outage_of(&self.link)).collect();
         let is_degraded = problems.iter().any(|problem| problem.severity > Severity::Info);
@@ -173,7 +173,7 @@ impl Reporter {
             data_kb: data(overview),
         };
 
-        // A report that is too long would not be sent at all.
+        // Drop names of overdue devices until the report fits: an oversized report would not be sent.
         while !report.overdue_names.is_empty() && report.to_json().len() > REPORT_BYTES_MAX {
             report.overdue_names.pop();
         }

@@ -1,14 +1,14 @@
-//! A question to a gateway and its answer, as they travel. Pure.
+//! The wire format of a remote request to a gateway, and of its response. Pure.
 //!
 //! ```text
-//! question: GET /api/v1/overview         answer: 200
+//! request:  GET /api/v1/overview       response: 200
 //!           Answer-To: tidegate/answers/7f…
 //!                                                {"api":1,…}
 //! ```
 //! Both end their head with an empty line. `Answer-To` is for brokers without MQTT 5.0; with it the Response
 //! Topic says the same.
 
-/// The line that names the topic of the answer.
+/// The header that names the response topic.
 const ANSWER_TO: &str = "Answer-To: ";
 /// Longest response in bytes.
 pub const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -34,7 +34,7 @@ const READ_ONLY_PATHS: [&str; 10] = [
 pub(crate) struct FleetRequest {
     /// Path and query.
     pub path: String,
-    /// Where the answer is to go at the central broker.
+    /// The topic for the response at the central broker.
     pub answer_to: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Answers remote requests that arrive through a bridge.
+//! Responds to remote requests that arrive through a bridge.
 //!
 //! They are forwarded to this process's admin interface. Only read-only paths are allowed, and payloads are
 //! removed from the response. Bound: `ANSWER_BYTES_MAX`.
@@ -60,7 +60,7 @@ fn response_to(socket: &Path, request: &FleetRequest) -> String {
     write_answer(code, &fit(AnswerKind::of(request.route()), body, BODY_BYTES_MAX))
 }
 
-/// Adds the parameter that hides unknown user names to `path`. The Unix socket would otherwise answer as to
+/// Adds the parameter that hides unknown user names to `path`. The Unix socket would otherwise respond as to
 /// an operator.
 fn as_viewer(path: &str) -> String {
     if !path.starts_with("/api/v1/clients") && !path.starts_with("/api/v1/refused") {

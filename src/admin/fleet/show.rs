@@ -56,7 +56,7 @@ fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
     let is_offline = state == GatewayState::Away;
     let since = gateway.since().map_or_else(|| "?".to_owned(), |at| span(now.saturating_sub(at)));
     let report = gateway.report.as_ref();
-    // An offline gateway's backlog may have grown since its last report.
+    // Show no backlog for an offline gateway: it may have grown since the last report.
     let waiting = match report {
         Some(report) if !is_offline => grouped(report.waiting),
         _ => "?".to_owned(),
@@ -118,7 +118,7 @@ fn append_summary(out: &mut String, gateways: &[(&str, &Gateway)], shown: usize,
     for report in reports {
         *versions.entry(&report.version).or_default() += 1;
     }
-    // Of versions that are equally common, the older ones are named, since they await their upgrade.
+    // Sort by version, so that the newest wins a tie and the older ones, which await an upgrade, are listed.
     let mut versions = Vec::from_iter(versions);
     versions.shared_sort_by_key(|(version, _)| version_numbers(version));
     let most = versions.iter().max_by_key(|(_, count)| *count).map(|(version, _)| *version);

@@ -22,7 +22,7 @@ pub(crate) const GATEWAYS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;
 /// Bytes of a version.
 const VERSION_BYTES_MAX: usize = 24;
-/// Terms of one ledger.
+/// The most counters of one ledger.
 const TERMS_MAX: usize = 32;
 
 /// The state of a gateway, ordered from worst to best.
@@ -110,7 +110,7 @@ pub struct Table {
 impl Table {
     /// Applies a message on `GATEWAY/online` or `GATEWAY/health`. `now` is in seconds since 1970.
     pub fn receive(&mut self, topic: &str, payload: &[u8], now: u64) {
-        // `tidegate bridge test` tries these topics too.
+        // Ignore the test messages that `tidegate bridge test` publishes to these topics.
         if payload == TEST_PAYLOAD {
             return;
         }
@@ -164,7 +164,7 @@ impl Gateway {
             b"0" => Some(false),
             _ => None,
         };
-        // The first value is the retained one, which does not tell when the state changed.
+        // Record the time of a change, but not for the first value: that is the retained one, of unknown age.
         if self.online.is_some() && self.online != online {
             self.changed = Some(now);
         }
@@ -177,7 +177,7 @@ impl Gateway {
 
 /// Parses a report, and truncates and sanitizes its texts. `None`: the payload is too long or malformed.
 fn read(payload: &[u8]) -> Option<Report> {
-    // A list would be read as the fields in their order.
+    // Reject oversized payloads, and JSON arrays, which serde would accept for a struct.
     if payload.len() > REPORT_BYTES_MAX || !payload.trim_ascii_start().starts_with(b"{") {
         return None;
     }

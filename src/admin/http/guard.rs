@@ -2,7 +2,7 @@
 //! exchange may take.
 //!
 //! The HTTP library has no limits of its own here that are small enough for a gateway, so they sit on the
-//! byte stream: what a peer sends between two answers is a request and must be short; from one answer to the
+//! byte stream: what a peer sends between two responses is a request and must be short; from one response to the
 //! next no more than a fixed time may pass. Trickled headers, idle connections and peers that do not read end
 //! that way too.
 //!
@@ -125,7 +125,7 @@ struct Activity {
 }
 
 fn lock(activity: &Mutex<Activity>) -> MutexGuard<'_, Activity> {
-    // Each field is valid on its own.
+    // Ignore a poisoned lock: each field is valid on its own.
     activity.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -217,7 +217,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
             lock(&self.activity).is_silent = false;
         }
         if self.unanswered_bytes > self.request_bytes_max {
-            // A read that fails must not have read anything.
+            // Undo the read in the buffer: `AsyncRead` must not fill it when it returns an error.
             buffer.set_filled(before);
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "the request is too large")));
         }

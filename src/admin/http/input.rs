@@ -1,4 +1,4 @@
-//! A request that changes something is refused if it has any input that its route does not use.
+//! A request that changes something is rejected if it has any input that its route does not use.
 //!
 //! Ignored input would count as absent, and an absent condition selects everything. So a route takes no query
 //! parameter and no body unless [`INPUTS`] lists them. Requests that only read are not checked.
@@ -80,7 +80,7 @@ enum InputError {
     Body,
 }
 
-/// Refuses a changing request with input that its route would ignore.
+/// Rejects a changing request with input that its route would ignore.
 pub(crate) async fn refuse_unused(request: Request, next: Next) -> Result<Response> {
     if request.method().is_safe() {
         return Ok(next.run(request).await);
@@ -99,11 +99,11 @@ pub(crate) async fn refuse_unused(request: Request, next: Next) -> Result<Respon
     let body = to_bytes(body, BODY_BYTES_MAX).await.map_err(|error| {
         refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", format!("the body cannot be read: {error}"))
     })?;
-    // A helper that encodes every body as JSON sends `null` for a missing one.
+    // Treat an empty or `null` body as `{}`: some client libraries encode a missing body as `null`.
     let body = if matches!(body.trim_ascii(), b"" | b"null") { "{}".into() } else { body };
     input.check_fields(&body).map_err(|error| input.refusal(&head, &error))?;
 
-    // A handler would skip a body of another type, and `curl -d` calls every body a form.
+    // Set the content type to JSON: `curl -d` declares a form, and a handler would skip such a body.
     head.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(next.run(Request::from_parts(head, Body::from(body))).await)
 }

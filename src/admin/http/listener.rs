@@ -184,7 +184,7 @@ impl AsyncWrite for Stream {
         match &mut *self {
             Self::Plain(stream) => Pin::new(stream).poll_flush(context),
             Self::Secure(stream) => Pin::new(&mut **stream).poll_flush(context),
-            // Nothing was written yet.
+            // There is nothing to flush before the stream is established.
             _ => Poll::Ready(Ok(())),
         }
     }

@@ -2,7 +2,7 @@
 //! or `admin.viewers`.
 //!
 //! Keys are issued on the Unix socket. Passwords are checked by the broker like those of clients, with the
-//! same limit of attempts. There is no default password. Either kind of login opens a session, held in a
+//! same limit of attempts. There is no default password. Either kind of login opens a session, kept in a
 //! cookie.
 
 use axum::extract::{ConnectInfo, State};
@@ -135,7 +135,7 @@ async fn by_password(
         refuse(StatusCode::FORBIDDEN, "no_passwords", error)
     };
     let broker = authorizer.broker().ok_or_else(no_passwords)?;
-    // Asked anew at each use, because a reload may come while the password is checked.
+    // Fetch the users and roles again at each use: a reload may happen during the password check.
     let operators = || async { broker.operators().await.map_err(IntoResponse::into_response) };
     if !operators().await?.takes_passwords() {
         return Err(no_passwords());
@@ -164,7 +164,8 @@ async fn by_password(
             Err(refuse(StatusCode::SERVICE_UNAVAILABLE, "busy", error))
         }
         Ok(_) | Err(_) => {
-            // A name that is not in the password file may be a password that was typed into the wrong field.
+            // Log the user name only if it is in the password file: an unknown one may be a password in the wrong
+            // field.
             let is_known = operators().await?.stored(&user).is_some();
             let shown = if is_known { shown } else { with_address("somebody", peer) };
             info!("{shown} could not log in to the web UI: unknown user or wrong password");
@@ -216,7 +217,7 @@ async fn logout(State(authorizer): State<Authorizer>, from: RemotePeer, headers:
 
 /// The header `Set-Cookie` for a request with these `headers`.
 fn set_cookie(value: &str, seconds: u64, headers: &HeaderMap, peer: Option<&Peer>) -> String {
-    // Behind a proxy that ends TLS, only the browser and the proxy know of it.
+    // Detect TLS from the request headers too: a proxy in front of the gateway may terminate it.
     let says_https = |name| headers.get(name).is_some_and(|value| value.as_bytes().starts_with(b"https"));
     let uses_tls =
         peer.is_some_and(|peer| peer.is_secure) || says_https("origin") || says_https("x-forwarded-proto");

@@ -2,7 +2,7 @@
 //!
 //! Every connection passes `guard`, which bounds their number, the size of a request and the time of an
 //! exchange. On the TCP address a request then passes `host` and `authorize`. The Unix socket is protected by
-//! its file mode alone. On both, `input` refuses what a route that changes something would ignore.
+//! its file mode alone. On both, `input` rejects what a route that changes something would ignore.
 
 pub(crate) mod authorize;
 pub(crate) mod chunks;

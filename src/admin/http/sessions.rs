@@ -121,7 +121,7 @@ impl Sessions {
         }
         match self.ended.iter().find(|(ended, _)| bool::from(ended.ct_eq(secret))) {
             Some((_, why)) => Some(*why),
-            // This process has never opened it.
+            // Report a restart: no ended session has been forgotten yet, so this process never opened this one.
             None if self.ended.len() < ENDED_MAX => Some(LoginEnding::Restart),
             None => None,
         }

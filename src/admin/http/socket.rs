@@ -22,7 +22,7 @@ const FIELDS_BEFORE_PATH: usize = 7;
 /// Listens on `path`, for the owner of the process only. Replaces a stale socket.
 ///
 /// # Errors
-/// When another process listens there, the path is not a socket, or the file system refuses.
+/// When another process listens there, the path is not a socket, or the file system returns an error.
 pub(crate) async fn bind(path: &Path) -> io::Result<UnixListener> {
     bind_at(path)
         .await
@@ -61,7 +61,7 @@ async fn refuse_if_taken(path: &Path) -> io::Result<()> {
     let is_taken = match tokio::time::timeout(Duration::from_millis(ANSWER_MILLIS_MAX), connect).await {
         Ok(Err(error)) => match error.kind() {
             io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => false,
-            // The socket of another user, such as root, denies access whether its process lives or not.
+            // Look the socket up in the kernel's list: another user's socket denies access even if it is stale.
             io::ErrorKind::PermissionDenied => is_listed(path),
             _ => return Err(error),
         },

@@ -76,7 +76,7 @@ pub struct LinkDetails {
     pub certificates: Vec<CertificateView>,
     /// When the password expires, if it is a token.
     pub token_expires: Option<u64>,
-    /// What an operator should know about the central broker.
+    /// Warnings about the central broker.
     pub remarks: Vec<String>,
     /// All counters of the connection, by name, as in the status.
     pub counters: ByCause,
@@ -95,7 +95,7 @@ pub struct LinkSettings {
     pub user: Option<String>,
     /// Keep-alive interval in seconds.
     pub keep_alive_s: u16,
-    /// For the route, which reads the files behind `user` and the certificates. The broker's thread must not.
+    /// For the HTTP handler, which reads the files behind `user` and the certificates. The broker's thread must not.
     #[serde(skip)]
     pub config: Arc<LinkConfig>,
 }
@@ -172,7 +172,7 @@ impl BridgeEnvelope {
         let bridge = BridgeDetails {
             summary: BridgeView::new(bridge, status, watch),
             dropped_topics: bridge.dropped_topics.clone(),
-            // The central brokers of a bridge share its rules.
+            // Take the rules from any one link: all links of a bridge have the same.
             rules: links().find_map(setup).map(|setup| setup.rules.clone()).unwrap_or_default(),
             exclude: links().find_map(setup).map(|setup| setup.exclude.clone()).unwrap_or_default(),
             links: links().map(details).collect(),

@@ -14,7 +14,7 @@ pub fn render(at: u64, level: &str, text: &str, columns: usize) -> String {
     let level = plain(level, 9).to_uppercase();
     let line = format!("{}  {level:<5} {}", instant(at), words.join(" "));
     match line.split_once(FIELDS_COMMENT) {
-        // Each of their lines stays a comment, so a shell does not run what a peer has put into a field.
+        // Begin each wrapped line of the fields with `#`, so that a shell cannot run what a peer put into a field.
         Some((message, fields)) => {
             hanging(message, "    ", columns) + &hanging(&format!("    # {fields}"), "    # ", columns)
         }

@@ -268,7 +268,7 @@ pub struct ClientStates {
 }
 
 impl ClientStates {
-    /// Counts `members`, each an ID and whether it is connected, and the clients that `refused` keeps out.
+    /// Counts `members`, each an ID and whether it is connected, and the clients that the rejections keep out.
     pub fn count<'a>(members: &BTreeMap<&str, bool>, refused: impl Iterator<Item = &'a Refused>) -> Self {
         let is_kept_out = |refused: &&Refused| {
             let keeps_out = Cause::of_code(&refused.cause).is_some_and(Cause::keeps_out);
@@ -350,7 +350,7 @@ impl ClientListQuery {
 /// The query parameter that asks for [`UserNames::Known`].
 pub const KNOWN_USERS_ONLY: &str = "known_users_only=true";
 
-/// Which user names an answer shows. One that the gateway does not know may be a device's token.
+/// Which user names a response shows. One that the gateway does not know may be a device's token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserNames {
     /// Only names that the gateway knows: for viewers, the fleet and the support bundle.

@@ -127,7 +127,7 @@ impl Conditions {
 }
 
 fn topic_filter(text: &str) -> Result<Arc<str>, ConditionError> {
-    // Queued messages may be from a time with higher limits.
+    // Parse with the highest topic limits: queued messages may date from a configuration with higher ones.
     let limits =
         BrokerConfig { topic_bytes_max: u16::MAX, topic_levels_max: u16::MAX, ..BrokerConfig::default() };
     let filter =
@@ -137,7 +137,7 @@ fn topic_filter(text: &str) -> Result<Arc<str>, ConditionError> {
 
 fn when(text: &str) -> Result<When, ConditionError> {
     let ago = text.parse().ok().map(|Span(millis)| When::Ago(millis));
-    // Commands print their times with the zone.
+    // Accept the suffix " UTC", with which the commands print times.
     let date = text.strip_suffix(" UTC").unwrap_or(text);
     ago.or_else(|| parse_utc(date).map(When::At)).ok_or_else(|| ConditionError::Time(text.to_owned()))
 }

@@ -170,7 +170,7 @@ pub struct Topic {
     pub bytes_per_s: f64,
 }
 
-/// The answer of `GET /api/v1/topics`.
+/// The response of `GET /api/v1/topics`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Topics {

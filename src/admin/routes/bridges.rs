@@ -24,7 +24,7 @@ async fn bridge(State(broker): State<Requester>, Path(name): Path<String>) -> Re
     let found = broker.call(|reply| Request::Status(StatusRequest::Bridge(name.clone(), reply))).await;
     let unknown = || refuse(StatusCode::NOT_FOUND, "unknown_bridge", RequestError::NoBridge(name));
     let bridge = found.map_err(no_answer)?.ok_or_else(unknown)?;
-    // Bridges work on this thread, and must not wait for a slow disk.
+    // Read the files on a blocking thread: bridges run on this thread, and must not wait for a slow disk.
     Ok(Json(tokio::task::spawn_blocking(|| with_files(bridge)).await.map_err(no_answer)?))
 }
 

@@ -81,7 +81,7 @@ async fn head(broker: &Requester, name: String, limit: usize) -> Result<Json<Val
             let found: Vec<Value> = found.iter().map(message).collect();
             return Ok(Json(json!({ "api": 1, "messages": found, "waiting": left })));
         }
-        // The first page is on its way from the disk.
+        // Wait and poll again: the broker is still reading the first page from the disk.
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(no_answer("reading the messages from disk timed out: try again").into())
@@ -185,7 +185,7 @@ struct GroupTotals {
     first: u64,
     /// When the group's newest message was published, in milliseconds since 1970.
     last: u64,
-    /// What the central broker answered to the group's last message.
+    /// The central broker's reason for rejecting the group's last message.
     detail: Option<Box<str>>,
 }
 

@@ -32,7 +32,7 @@ impl Cursor {
             let QueueResponse::Found(part) = call(broker, QueueRequest::Search(search), "").await? else {
                 break;
             };
-            // The position does not advance while the broker still waits for the disk.
+            // Return the part only if the position has advanced: it stays while the broker waits for the disk.
             if part.next.is_none_or(|next| next > self.search.from) {
                 self.missing = self.missing.take().or_else(|| part.missing.clone());
                 self.search.from = part.next.unwrap_or(0);

@@ -88,7 +88,7 @@ async fn answer(
         notes.push("This holds for the ACL in force. The ACL file differs from it.".to_owned());
     }
 
-    // A user with a certificate or a token needs no password. A viewer may not probe which users exist.
+    // Check the password file only for a password login, and hide from a viewer which other users exist.
     let is_own = asker.is_some_and(|Extension(User(asker))| user == Some(&*asker));
     let needs_password = match &session {
         Some(identity) => identity.method.has_password(),

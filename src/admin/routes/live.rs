@@ -122,7 +122,7 @@ async fn broadcast_overview(live: Live) {
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }
     live.is_running.store(false, Ordering::Release);
-    // A viewer may have arrived since the loop ended.
+    // Restart the broadcast if a viewer has subscribed since the loop ended.
     if live.events.receiver_count() > 0 && !live.is_running.swap(true, Ordering::AcqRel) {
         tokio::spawn(boxed_broadcast(live));
     }
@@ -135,7 +135,7 @@ fn boxed_broadcast(live: Live) -> Pin<Box<dyn Future<Output = ()> + Send>> {
 
 fn send(live: &Live, name: &str, value: &impl serde::Serialize) {
     if let Ok(json) = serde_json::to_string(value) {
-        // Fails only when there is no viewer.
+        // Ignore a send error: it only means that there is no viewer.
         let _ = live.events.send(format!("event: {name}\ndata: {json}\n\n").into());
     }
 }

@@ -71,7 +71,7 @@ struct Tail {
 static TAIL: Mutex<Tail> = Mutex::new(Tail::new());
 
 fn tail() -> MutexGuard<'static, Tail> {
-    // No code panics while a line is half written.
+    // Ignore a poisoned lock: no code panics while a line is half added.
     TAIL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

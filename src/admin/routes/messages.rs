@@ -268,8 +268,8 @@ impl MessageRoutes {
                 refuse(StatusCode::BAD_REQUEST, "topic", format!("the topic \"{topic}\" {error}")).into()
             );
         }
-        // An operator may delete the retained state of a client that is gone for good. No ACL rule can allow
-        // that, and nothing else removes the state.
+        // Let an operator delete the retained connection state of a client that is gone for good: no ACL rule can
+        // allow that, and nothing else removes the state.
         let deletes_state = body.retain && body.text.is_empty() && self.is_client_state(&body.topic).await;
         if !deletes_state && OWN_TOPICS.iter().any(|own| body.topic.starts_with(own)) {
             let error = format!("only the gateway itself publishes to {topic}");

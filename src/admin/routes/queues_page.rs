@@ -56,13 +56,13 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
 
 /// Asks the broker for queues. Returns the time of the overview, and the queues.
 async fn select(broker: &Requester, which: QueueSelection) -> Result<(u64, SelectedQueues)> {
-    // Sent together, they wait for at most one pause between snapshots.
+    // Send both requests together, so that they wait for at most one pause between snapshots.
     let (overview, found) = tokio::try_join!(broker.overview(), broker.queues(which)).map_err(no_answer)?;
     let mut found = found.ok_or(RequestError::CursorGone)?;
     for queue in &mut found.queues {
         queue.complete(&overview);
 
-        // Only the queues of the overview have rates, and those are not merged.
+        // Take an unmerged queue from the overview if it is there: only those entries have rates.
         let known = overview.queues.iter().find(|known| known.name == queue.name && queue.activity.is_none());
         if let Some(known) = known {
             queue.clone_from(known);
@@ -85,7 +85,7 @@ async fn queue(
     State(broker): State<Requester>,
     QueueName { meant: name, .. }: QueueName,
 ) -> Result<Json<Value>> {
-    // The totals of the bridge's queues would include the messages that do have a rule.
+    // Reject a request for the totals of `:unmatched`: they would include the messages that do have a rule.
     if QueueKind::parse(&name).0 == QueueKind::Bridge && name.ends_with(UNMATCHED_SUFFIX) {
         let error = "the messages of a removed rule have no totals here; request /messages below this path";
         return Err(refuse(StatusCode::NOT_FOUND, "unknown_queue", error).into());
@@ -142,7 +142,7 @@ async fn move_messages(
         Some(typed) => Some(resolve(&broker, typed).await?),
         None => None,
     };
-    // The topics of the messages are not known here, so a bridge's queue needs a rule for its own name.
+    // Check the ACL with the target queue's name as the topic: the messages' own topics are not known here.
     if let (Some(Extension(user)), Some(to)) = (&user, &to) {
         acl::check_queue(&broker, user, to, &[to.as_str()]).await?;
     }
@@ -165,7 +165,7 @@ async fn purge(
     check_seen(&broker, &queue, body.seen).await?;
     let response = jobs.step(&broker, QueueRequest::Purge(queue.clone()), &name(by)).await?;
 
-    // Whoever withdraws a command must learn that some could not be withdrawn.
+    // Report how many messages remain for subscribers, so that the operator learns which could not be withdrawn.
     if let QueueResponse::Progress(deleted, 0) = response
         && QueueKind::parse(&queue).0.is_of_subscribers()
         && let Ok(QueueResponse::Messages(_, remaining)) =

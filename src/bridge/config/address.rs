@@ -163,7 +163,7 @@ impl LinkConfig {
             return Some(format!("{}://{}", self.kind.scheme(address.tls), address.authority()));
         };
         let scheme = if address.tls { "wss" } else { "ws" };
-        // A query may hold a signature that nobody else is to see.
+        // Strip the URL's query, which may contain a secret signature.
         let path = path.split('?').next().unwrap_or_default();
         Some(format!("{scheme}://{}{path}", address.authority()))
     }

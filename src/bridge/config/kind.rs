@@ -63,7 +63,7 @@ pub fn dotted(topic: &str) -> String {
     topic.split('/').map(level).collect::<Vec<_>>().join(".")
 }
 
-/// Refuses what a central broker of this kind cannot do.
+/// Rejects what a central broker of this kind cannot do.
 ///
 /// # Errors
 /// The first [`Mistake`].

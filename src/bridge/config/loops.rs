@@ -9,7 +9,7 @@ use super::{LinkConfig, Protocol, Rule};
 /// Why the messages of `link` could loop with `mark_path = false`, if they could. `links` are all links of the
 /// gateway, because a message can leave through one bridge and return through another.
 pub fn loop_risk(link: &LinkConfig, links: &[LinkConfig]) -> Option<String> {
-    // Only MQTT 5.0 can carry the mark.
+    // Skip all protocols but MQTT 5.0, which alone can carry the path mark.
     if link.kind != Kind::Mqtt || link.protocol != Protocol::V5 {
         return None;
     }

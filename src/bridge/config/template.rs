@@ -56,7 +56,7 @@ impl Template {
 
     /// A filter that matches every name that [`fill`](Self::fill) makes.
     pub fn filter(&self) -> String {
-        // No topic has this character, so it marks the levels with a topic in them.
+        // Mark the places of `%t` with NUL, which no topic contains, to find the levels that become `+`.
         let marked = self.pieces.join("\0");
         let levels: Vec<&str> =
             marked.split('/').map(|level| if level.contains('\0') { "+" } else { level }).collect();

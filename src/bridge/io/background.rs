@@ -4,8 +4,8 @@
 //! This is the task's only way to files, processes, name lookups and handshakes, so no method here may do such
 //! work on its caller's thread.
 //!
-//! Bounds: at a time one connection attempt, one probe, one test of a route, and one watch each of the routes and
-//! of the credentials.
+//! Bounds: at a time one connection attempt, one health check, one test of a route, and one watch each of the
+//! routes and of the credentials.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -47,7 +47,7 @@ pub(super) enum Progress {
     Connected(Box<Socket>),
     /// The attempt has failed, with this text for operators.
     Failed(Cause, String),
-    /// The probe of the primary is over, and has taken `bytes` on the uplink.
+    /// The health check of the primary is over, and has taken `bytes` on the uplink.
     Probed { error: Option<(Cause, String)>, bytes: u64, has_lost_session: bool },
     /// The routes have changed, or are the first for a new peer.
     Routes { routes: Routes, is_new_peer: bool },
@@ -66,7 +66,7 @@ pub(super) struct Background {
     dialer: Dialer,
     /// The current step of the connection attempt.
     dialing: Option<Dialing>,
-    /// The prober of the primary. `None` before the first probe, and while one runs.
+    /// The health checker of the primary. `None` before the first check, and while one runs.
     prober: Option<Box<Prober>>,
     probing: Option<Job<Probed>>,
     credential_watch: Arc<Mutex<CredentialWatch>>,
@@ -117,7 +117,7 @@ impl Background {
         background
     }
 
-    /// Applies a reloaded list of addresses. The primary is the same, so the prober stays.
+    /// Applies a reloaded list of addresses. The primary is the same, so the health checker stays.
     pub(super) fn relist(&mut self, config: Arc<LinkConfig>) {
         self.dialer.relist(Arc::clone(&config));
         self.config = config;
@@ -146,7 +146,7 @@ impl Background {
         self.dialer.confirm();
     }
 
-    /// Probes the primary. If an earlier probe is still running, its result answers this request too.
+    /// Starts a health check of the primary. If an earlier one is still running, its result serves this request too.
     pub(super) fn probe(&mut self, depth: ProbeDepth, login_history: &[Box<str>]) {
         if self.probing.is_some() {
             return;
@@ -182,7 +182,7 @@ impl Background {
 
     /// Watches the routes to the addresses that the attempt has found.
     fn watch_peers(&mut self, found: &Candidates) {
-        // The first two are of different families, if the name has both.
+        // Watch only the first two addresses, which cover both IP families if the name has both.
         let peers: Vec<SocketAddr> = found.untried().take(2).copied().collect();
         if peers != self.route_query.peers {
             self.route_query = RouteQuery { peers, connection: None };
@@ -261,7 +261,8 @@ impl Background {
                 if found.is_untouched() {
                     self.watch_peers(&found);
                 }
-                // The only step on the link's own thread, to which the socket is to belong.
+                // Run the TCP connect on the link's own thread, unlike the other steps, so that the socket
+                // belongs to it.
                 self.dialing = Some(self.dialer.connect(index, found, self.threads.clone()));
                 Some(Progress::Connecting)
             }

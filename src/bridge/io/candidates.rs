@@ -47,8 +47,9 @@ impl Candidates {
         let response = Response::of(&error);
         match &mut self.furthest {
             Some(kept) if (kept.step, Response::of(&kept.error)) > (step, response) => {
-                // One node with a wrong certificate must not bring the long pause of a rejection upon an
-                // outage of the nodes after it. The price is more handshakes if those never return.
+                // Downgrade the recorded rejection to an outage if this address may be down: one node's wrong
+                // certificate must not cause the long backoff. The price is more handshakes if the others never
+                // return.
                 let may_be_outage = matches!(response, Response::Silence | Response::Error);
                 if may_be_outage && kept.cause == Cause::LoginRefused {
                     kept.cause = Cause::Unavailable;

@@ -18,7 +18,7 @@ use crate::upstream::publish_only::one_line;
 /// The limit for standard output and for standard error: the longest password that MQTT carries.
 const OUTPUT_BYTES_MAX: usize = 65_535;
 
-/// The command gave no password. The message follows the program's name, and never holds its standard output.
+/// The command gave no password. The message follows the program's name, and never contains its standard output.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     #[error("cannot be run: {0}")]
@@ -41,7 +41,7 @@ struct Group(Child);
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // The id is known only while the process is not reaped, so it cannot belong to another one.
+        // Kill the process group only while the child is unreaped, since until then its PID cannot be reused.
         if let Some(id) = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
             let _already_gone = kill_process_group(id, Signal::KILL);
         }

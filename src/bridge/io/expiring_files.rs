@@ -50,7 +50,7 @@ impl ExpiringFile {
         let state = file_state(path);
         if state != self.state {
             self.state = state;
-            // A pipe would block.
+            // Read only a regular file, since reading a pipe would block.
             self.until = if path.is_file() { read(path) } else { None };
         }
     }

@@ -56,7 +56,7 @@ impl LoginExpiry {
     /// `token` is the one in use. It counts unless the file has another, since a newer one from a command
     /// would have replaced it. `date` is `None` while the clock is unset.
     pub(super) fn is_expired(&self, token: Option<Token>, date: Option<Wall>, now: Mono) -> bool {
-        // A failed script may have left no token at all.
+        // Treat a password file without a token as expired: a failed renewal script may have emptied it.
         let is_token_missing = token.is_some() && self.has_password_file && self.files.token.is_none();
         let mut passed = self.passed_expiries(token, date, now).into_iter().flatten();
         is_token_missing || passed.any(|until| !self.tolerated.contains(&Some(until)))

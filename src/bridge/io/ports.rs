@@ -94,7 +94,7 @@ impl Commands {
                     self.stalled = Some((priority, command));
                     return;
                 }
-                // The event channel closes too, which ends the attachment.
+                // Drop the command if the port is closed: its event channel closes too, which ends the attachment.
                 Some(Err(TrySendError::Closed(_))) => return,
                 Some(Ok(())) | None => {}
             }
@@ -115,7 +115,7 @@ impl Commands {
     /// Completes when there is room for the stalled command. Never completes if no command is stalled.
     pub(crate) async fn room(&self) {
         match self.stalled.as_ref().and_then(|(priority, _)| self.port(*priority)) {
-            // An error means that the broker has closed the port, which the event channel reports too.
+            // Wait for room in the port. Ignore the error of a closed port, which the event channel reports too.
             Some(port) => drop(port.reserve().await),
             None => std::future::pending().await,
         }

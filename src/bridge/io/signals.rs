@@ -60,6 +60,6 @@ async fn wait(status: Arc<LinkStatus>, shutdown: Option<watch::Receiver<bool>>) 
 
 /// Ends when the link is to stop.
 pub(super) async fn stop_asked(shutdown: &mut watch::Receiver<bool>) {
-    // An error means that nobody can ask any more: the process is going down.
+    // Wait for the stop flag. A closed channel counts as a stop too, since the process is then shutting down.
     drop(shutdown.wait_for(|stop| *stop).await);
 }

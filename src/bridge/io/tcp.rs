@@ -125,7 +125,7 @@ impl AsyncWrite for MeteredStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // Once the peer has closed too, the kernel tells nothing.
+        // Read the kernel's TCP counters before the shutdown, since they are gone once both sides have closed.
         self.connection.read_kernel();
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
@@ -164,7 +164,7 @@ impl TcpHandle {
     /// Prices all further bytes by this interface.
     pub fn set_interface(&self, interface: Option<String>) {
         let Some(connection) = &self.0 else { return };
-        // Correct the estimates first, since they belong to the old interface.
+        // Read the kernel's counters first, so that the bytes so far are priced by the old interface.
         connection.read_kernel();
         connection.change(|state| {
             state.is_metered = connection.meter.counts(interface.as_deref());
@@ -176,7 +176,7 @@ impl TcpHandle {
     pub fn set_user_timeout(&self, timeout: Duration) {
         #[cfg(target_os = "linux")]
         if let Some(socket) = self.0.as_ref().and_then(|connection| connection.socket.as_ref()) {
-            // This fails only for a connection that is gone already.
+            // Set TCP_USER_TIMEOUT, and ignore errors: it fails only for a connection that has ended.
             drop(socket.set_tcp_user_timeout(Some(timeout)));
         }
     }
@@ -190,8 +190,9 @@ impl TcpHandle {
             return;
         }
 
-        // Linux resets the connection at once. Other kernels reset it at the last close, which can be late: a
-        // starting `password_command` holds a copy of each descriptor until its exec.
+        // Reset the connection at once by a disconnect, which works on Linux. SO_LINGER resets it only at the
+        // last close, which can be late: a starting `password_command` has a copy of each descriptor until its
+        // exec.
         let is_reset = rustix::net::connect_unspec(socket).is_ok();
         if is_reset || socket.set_linger(Some(Duration::ZERO)).is_ok() {
             connection.change(|state| {
@@ -240,7 +241,7 @@ impl Connection {
             state.phase = if error.is_none() { Phase::Open } else { Phase::Counted };
             match error.map(io::Error::kind) {
                 None => state.tally.handle_connected(elapsed),
-                // Without a route no SYN has left.
+                // Count no bytes for an immediate local error such as a missing route, since no SYN has left.
                 Some(kind) if kind != io::ErrorKind::ConnectionRefused && elapsed < LOCAL_MAX => {}
                 Some(_) => state.tally.handle_refused(elapsed),
             }
@@ -266,7 +267,8 @@ impl Connection {
         let before = state.tally.total();
         let result = change(&mut state);
         if state.is_metered {
-            // A reading can lower the tally, also for bytes that were free.
+            // Apply the tally's change to the metered count. Saturate, since a reading can also lower unmetered
+            // bytes.
             let after = state.tally.total();
             let counted = WireBytes {
                 sent: (state.counted.sent + after.sent).saturating_sub(before.sent),

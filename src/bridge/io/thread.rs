@@ -53,7 +53,7 @@ impl<T> Future for Job<T> {
         match ended {
             Ok(result) => Poll::Ready(result),
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The other event loop has ended, so the process is going down.
+            // Stay pending if the task was cancelled: its event loop has ended, so the process is shutting down.
             Err(_) => Poll::Pending,
         }
     }

@@ -1,7 +1,7 @@
 //! A WebSocket as a stream of bytes, on top of any other connection.
 //!
 //! Bounds: one frame of [`FRAME_BYTES_MAX`] that waits for the connection below, [`PONG_BYTES_MAX`] of
-//! answers to pings, and what came with the central broker's answer to the handshake.
+//! pongs, and what came with the central broker's response to the handshake.
 
 use std::io;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ use crate::config::address::Address;
 
 /// The largest payload of one frame to the central broker.
 const FRAME_BYTES_MAX: usize = 64 << 10;
-/// The most bytes of pongs that may wait to be written. Further pings go unanswered.
+/// The most bytes of pongs that may wait to be written. Further pings get no pong.
 const PONG_BYTES_MAX: usize = 4 << 10;
 
 /// The client's side of a WebSocket.
@@ -139,7 +139,8 @@ impl AsyncWrite for WebSocket {
         let n = buf.len().min(FRAME_BYTES_MAX);
         let Self { framing, out, .. } = &mut *self;
         framing.message(&buf[..n], out);
-        // What does not fit now waits; a flush is behind every write.
+        // Report the bytes as written even if part of the frame is pending, since the caller flushes after every
+        // write.
         match self.poll_out(cx) {
             Poll::Ready(Err(e)) => Poll::Ready(Err(e)),
             _ => Poll::Ready(Ok(n)),

@@ -9,7 +9,7 @@ use tungstenite::http::StatusCode;
 
 use crate::config::address::Address;
 
-/// Longest answer to the request, in bytes.
+/// Longest response to the request, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 8 << 10;
 /// The most header fields of the response.
 const HEADERS_MAX: usize = 128;
@@ -42,7 +42,7 @@ pub enum WebSocketError {
 /// The HTTP request for a WebSocket at `path`. `key`: 16 random bytes in base64.
 pub fn request(address: &Address, path: &str, key: &str) -> String {
     let host = if address.host.contains(':') { format!("[{}]", address.host) } else { address.host.clone() };
-    // As browsers write it: some signatures cover this header.
+    // Omit a default port from the Host header, as browsers do, since some URL signatures cover that header.
     let port = match (address.tls, address.port) {
         (false, 80) | (true, 443) => String::new(),
         (_, port) => format!(":{port}"),
@@ -53,11 +53,11 @@ pub fn request(address: &Address, path: &str, key: &str) -> String {
     )
 }
 
-/// Looks for the whole answer at the start of `input`: its length, behind which frames follow; `None`: more
+/// Looks for the whole response at the start of `input`: its length, behind which frames follow; `None`: more
 /// bytes are needed.
 ///
 /// # Errors
-/// The answer opens no WebSocket for MQTT.
+/// The response opens no WebSocket for MQTT.
 pub fn answer(input: &[u8], key: &str) -> Result<Option<usize>, WebSocketError> {
     if !input.starts_with(&b"HTTP/1."[..input.len().min(7)]) {
         return Err(WebSocketError::NotHttp);

@@ -1,6 +1,6 @@
 //! The age limit of a bridge's queues, for the deliveries that the link has fetched from them. Pure.
 //!
-//! The link checks a message before its first send, and *sweeps* all that it holds at intervals, so that old
+//! The link checks a message before its first send, and *sweeps* all that it has buffered at intervals, so that old
 //! messages leave in an outage too. One that was sent before is completed: the central broker may have it.
 //! Jobs and copies of retained messages are exempt.
 //!

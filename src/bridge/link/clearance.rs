@@ -1,13 +1,13 @@
-//! The one answer to "may this message leave?", and the timer that asks again. Pure.
+//! Whether the next message may be sent, and the timer that asks again. Pure.
 //!
-//! | part | holds a message back until a time | until an event |
+//! | part | blocks a message until a time | until an event |
 //! |---|---|---|
 //! | `connector` | | the bridge is connected |
 //! | `rate_limit` | earlier messages are paid for | |
 //! | `subscribers` | the next test for a subscriber | the window has a message, and room for it |
 //! | `budget` | | its own timer for that priority, a grant, or the count is on disk |
 //! | `subscribe_first` | | a SUBSCRIBE is written |
-//! | `rejections` | a pause ends, or a retry is due | a suspected message is answered |
+//! | `rejections` | a pause ends, or a retry is due | a suspected message is acknowledged |
 //! | `rate_probe` | the next turn at the detected rate | fewer messages are in flight |
 
 use tidegate_model::Mono;
@@ -25,7 +25,7 @@ pub(crate) enum Clearance {
 }
 
 impl Clearance {
-    /// Holds a message back until `at`, unless that time has come.
+    /// Blocks a message until `at`, unless that time has come.
     #[inline]
     pub(crate) fn not_before(at: Mono, now: Mono) -> Self {
         if at > now { Self::At(at) } else { Self::Now }

@@ -35,7 +35,7 @@ impl LiveFirst {
 
     /// Lets new messages go first if the bridge has connected with a large backlog.
     pub(super) fn up(&mut self, config: &LinkConfig, backlog: Backlog, outbox: &mut LinkOutbox) {
-        // The link sees at most one window of its backlog, so half a window counts as large.
+        // Treat half a window as a large backlog, since the link never sees more than one window of it.
         let is_large = 2 * backlog.messages >= config.window.into()
             || 2 * backlog.bytes >= config.inflight_bytes_max as usize;
         if config.live_first && is_large {

@@ -1,11 +1,11 @@
 //! The link's part in keeping retained values equal on both sides: it tells the local broker what it sends
 //! with RETAIN, and when the central broker has taken that. The local broker decides what to send again. Pure.
 //!
-//! A message of QoS 1 is confirmed only by its own answer: a central broker at its rate limit may skip it, and
-//! it may reach its age limit before it is sent again. Nothing acknowledges a message of QoS 0, so a probe
+//! A message of QoS 1 is confirmed only by its own ack: a central broker at its rate limit may skip it, and
+//! it may reach its age limit before it is sent again. Nothing acknowledges a message of QoS 0, so a ping
 //! follows it.
 //!
-//! Bounds: one probe, and [`UNCONFIRMED_MAX`] entries.
+//! Bounds: one ping, and [`UNCONFIRMED_MAX`] entries.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use crate::requests::OutMessage;
 /// One entry for each packet identifier, and one for the messages of QoS 0 between two of them.
 const UNCONFIRMED_MAX: usize = 2 * u16::MAX as usize;
 
-/// What the central broker's answer means for the retained messages of a packet.
+/// What the central broker's ack or rejection means for the retained messages of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     /// The central broker has them, or will never take them.
@@ -52,7 +52,7 @@ pub(super) struct RetainedReports {
     unconfirmed: VecDeque<Unconfirmed>,
     /// How many retained messages were sent up to and including the latest one of QoS 0.
     last_unacknowledged: u64,
-    /// While a ping is unanswered: how many retained messages its answer will prove to have arrived.
+    /// While a ping is in flight: how many retained messages its response will prove to have arrived.
     probed: Option<u64>,
 }
 
@@ -110,7 +110,7 @@ impl RetainedReports {
         self.report(RetainedReport::Sent { message, number }, outbox);
     }
 
-    /// Handles the central broker's answer to the send number `sequence`, which also shows that it has read the
+    /// Handles the central broker's ack for the send number `sequence`, which also shows that it has read the
     /// messages of QoS 0 before that.
     #[inline]
     pub(super) fn answered(&mut self, sequence: u64, answer: Answer, outbox: &mut LinkOutbox) {
@@ -125,7 +125,7 @@ impl RetainedReports {
         }
     }
 
-    /// Whether a ping must be sent now, whose answer proves that retained messages of QoS 0 have arrived. If
+    /// Whether a ping must be sent now, whose response proves that retained messages of QoS 0 have arrived. If
     /// so, the ping is recorded as sent.
     #[inline]
     pub(super) fn take_probe(&mut self) -> bool {
@@ -141,7 +141,7 @@ impl RetainedReports {
     }
 
     /// Reports the retained messages of QoS 0 that were sent before the ping as arrived, now that the central
-    /// broker has answered all pings.
+    /// broker has responded to all pings.
     pub(super) fn probe_answered(&mut self, outbox: &mut LinkOutbox) {
         if let Some(count) = self.probed.take() {
             self.confirm_qos0_before(count, outbox);

@@ -7,7 +7,7 @@ use super::{Link, Notice, Routes};
 use crate::requests::Cause;
 use crate::status::LinkState;
 
-// The route.
+// Following changes of the route.
 impl Link {
     /// Sets the interface of a connection, before [`handle_connected`](Self::handle_connected).
     pub fn set_interface(&mut self, interface: Option<String>) {
@@ -62,7 +62,7 @@ impl Link {
         self.network.is_suspect()
     }
 
-    /// Replaces a connection that a change of link has ended. No message and no central broker is blamed.
+    /// Replaces a connection that a change of route has ended. No message and no central broker is blamed.
     pub(super) fn change_link(&mut self, why: String, now: Now) {
         if !self.connector.is_active() {
             return;
@@ -79,7 +79,7 @@ impl Link {
     }
 }
 
-// The price.
+// Following whether the uplink is metered.
 impl Link {
     /// Tells the parts whether the uplink is metered. Call it whenever the link's interface may have changed.
     pub(super) fn apply_price(&mut self, now: Now) {

@@ -1,8 +1,8 @@
 //! With `on_demand`, a SUBSCRIBE leaves before the messages that were published after the subscription here:
-//! the answer to a request must find the subscription at the central broker.
+//! the response to a request must find the subscription at the central broker.
 //!
 //! The local broker announces a change at once, on the port of each queue, and sends the new filters later.
-//! Older messages are not held, so a backlog keeps flowing. Bound: [`CHANGES_MAX`] changes.
+//! Older messages are not blocked, so a backlog keeps flowing. Bound: [`CHANGES_MAX`] changes.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use super::clearance::Clearance;
 /// The most pending subscription changes that are tracked. A further change is merged into the last one.
 const CHANGES_MAX: usize = 8;
 
-/// Holds outgoing messages back until the bridge has forwarded the local subscriptions made before them, so
+/// Blocks outgoing messages until the bridge has forwarded the local subscriptions made before them, so
 /// that the reply to a request finds its subscription at the central broker.
 #[derive(Debug, Default)]
 pub(super) struct SubscribeFirst {
@@ -25,7 +25,7 @@ pub(super) struct SubscribeFirst {
 }
 
 impl SubscribeFirst {
-    /// Holds back the messages published from `at` on, when a local subscription changed. They wait for the
+    /// Blocks the messages published from `at` on, when a local subscription changed. They wait for the
     /// SUBSCRIBE that follows the local broker's filter list with the serial number `answer`.
     pub(super) fn announced(&mut self, answer: u64, at: Wall) {
         let is_full = self.changes.len() >= CHANGES_MAX;
@@ -45,7 +45,7 @@ impl SubscribeFirst {
         self.changes.retain(|(answer, _)| *answer > self.answers);
     }
 
-    /// Holds `message` back if it was published after a local subscription that the bridge has not yet
+    /// Blocks `message` if it was published after a local subscription that the bridge has not yet
     /// forwarded to the central broker.
     #[inline]
     pub(super) fn clearance(&self, message: &Message) -> Clearance {

@@ -44,7 +44,7 @@ impl Http {
         }
         let mut headers = [EMPTY_HEADER; HEADERS_MAX];
         let mut response = Response::new(&mut headers);
-        // Only the status decides, so a proxy's malformed header is no reason to fail.
+        // Parse leniently, ignoring a proxy's malformed headers, since only the status code matters.
         let mut parser = httparse::ParserConfig::default();
         let parsed = parser.ignore_invalid_headers_in_responses(true).parse_response(&mut response, input);
         let Status::Complete(length) = parsed.map_err(|_| ProxyError::MalformedHttp)? else {
@@ -58,13 +58,13 @@ impl Http {
     }
 
     fn refusal(&self, code: u16, response: &Response<'_, '_>) -> ProxyError {
-        // The parser lets no control character through but the tab.
+        // Redact the reason phrase. Of the control characters, the parser lets only the tab through.
         let reason = self.redactor.text(response.reason.unwrap_or_default());
         let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
         let status = format!("{code} {}", reason.replace('\t', " ").trim()).trim_end().to_owned();
         let target = self.target.clone();
         match code {
-            // tinyproxy says 401 to a wrong password.
+            // Treat 401 like 407, since tinyproxy responds with 401 to a wrong password.
             401 | 407 if !offers_basic(response.headers) => ProxyError::UnsupportedAuthScheme(status),
             401 | 407 if self.with_login => ProxyError::LoginRefused(Some(status)),
             401 | 407 => ProxyError::LoginRequired(Some(status)),

@@ -5,7 +5,7 @@
 //! and [`Handshake::receive`] with what it reads, until the tunnel is open. From then on the connection leads
 //! to the central broker, so TLS goes from end to end.
 //!
-//! Bounds: an answer of [`ANSWER_BYTES_MAX`]; how long it may take is for the driver to say.
+//! Bounds: a response of [`ANSWER_BYTES_MAX`]; how long it may take is for the driver to say.
 
 mod error;
 pub(crate) mod http;
@@ -20,10 +20,10 @@ use socks5::Socks5;
 pub use error::ProxyError;
 pub use socks5::TEXT_BYTES_MAX;
 
-/// Longest answer of a proxy, in bytes.
+/// Longest response of a proxy, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 8 << 10;
 
-/// A conversation with a proxy until the tunnel is open.
+/// The handshake with a proxy until the tunnel is open.
 #[derive(Debug)]
 pub struct Handshake {
     protocol: Protocol,
@@ -44,9 +44,9 @@ enum Protocol {
 pub(crate) enum ProxyReply {
     /// More bytes are needed.
     Incomplete,
-    /// An intermediate answer, with its length in bytes.
+    /// An intermediate response, with its length in bytes.
     Answer(usize),
-    /// The last answer, with its length in bytes: the tunnel is open.
+    /// The last response, with its length in bytes: the tunnel is open.
     Open(usize),
 }
 
@@ -69,13 +69,13 @@ impl Handshake {
         Ok(Self { protocol, output, input: Vec::new(), server_speaks_first: false })
     }
 
-    /// Allows bytes behind the proxy's last answer, for a central broker that speaks first.
+    /// Allows bytes behind the proxy's last response, for a central broker that speaks first.
     /// [`take_greeting`](Self::take_greeting) returns them.
     pub(crate) fn expect_greeting(&mut self) {
         self.server_speaks_first = true;
     }
 
-    /// Takes the central broker's bytes that came with the proxy's last answer. Call it once the tunnel is
+    /// Takes the central broker's bytes that came with the proxy's last response. Call it once the tunnel is
     /// open.
     pub(crate) fn take_greeting(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.input)
@@ -89,7 +89,7 @@ impl Handshake {
     /// Handles `bytes` from the proxy. Returns whether the tunnel is open.
     ///
     /// # Errors
-    /// The proxy refuses the tunnel, or its answer is invalid.
+    /// The proxy rejects the tunnel, or its response is invalid.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<bool, ProxyError> {
         self.input.extend_from_slice(bytes);
         loop {
@@ -105,7 +105,8 @@ impl Handshake {
                     self.input.drain(..length);
                     return Ok(true);
                 }
-                // The central broker waits for the bridge to speak first, so these bytes are not from there.
+                // Reject bytes behind the proxy's response: they cannot be the central broker's, which waits for
+                // the login.
                 ProxyReply::Open(_) => return Err(ProxyError::TrailingBytes),
             }
         }

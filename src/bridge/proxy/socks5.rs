@@ -20,7 +20,7 @@ const IPV6: u8 = 4;
 /// Longest name, user name and password, in bytes: each has a length of one byte.
 pub const TEXT_BYTES_MAX: usize = 255;
 
-/// Which answer comes next.
+/// Which response comes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Method,
@@ -73,7 +73,7 @@ impl Socks5 {
         Ok(Self { stage: Stage::Method, login, address, by_name, target: authority(host, port) })
     }
 
-    /// Parses the answer at the start of `input`, and appends the next request to `out`.
+    /// Parses the response at the start of `input`, and appends the next request to `out`.
     pub fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<ProxyReply, ProxyError> {
         let version = if self.stage == Stage::Login { LOGIN_VERSION } else { VERSION };
         match input {
@@ -119,12 +119,12 @@ impl Socks5 {
     }
 }
 
-/// The length of the last answer, which ends with the address that the proxy connects from.
+/// The length of the last response, which ends with the address that the proxy connects from.
 fn reply_length(input: &[u8]) -> Option<usize> {
     let address = match *input.get(3)? {
         IPV4 => 4,
         IPV6 => 16,
-        // A name.
+        // Any other address type is a domain name, which begins with its length byte.
         _ => 1 + usize::from(*input.get(4)?),
     };
     let length = 4 + address + 2;

@@ -1,4 +1,4 @@
-//! While a standby is in use: probes of the primary, and the return.
+//! While a standby is in use: health checks of the primary, and the return.
 //!
 //! A link that does not know whether its addresses are one cluster finds out on the way back, while nothing
 //! is in flight: it logs in at the primary and asks the standby for a PINGRESP. If that comes, each has
@@ -6,11 +6,11 @@
 
 use tidegate_model::Mono;
 
-/// Longest pause between two probes of a primary that answers, in milliseconds.
+/// Longest pause between two health checks of a primary that responds, in milliseconds.
 const PROBE_PAUSE_MILLIS_MAX: u64 = 15_000;
-/// Shortest pause between two probes, in milliseconds.
+/// Shortest pause between two health checks, in milliseconds.
 const PROBE_PAUSE_MILLIS_MIN: u64 = 50;
-/// The number of probes within `back_after`.
+/// The number of health checks within `back_after`.
 const PROBES: u64 = 4;
 /// While the primary is down, the pause grows by up to this factor.
 const OFFLINE_BACKOFF_FACTOR: u64 = 4;
@@ -20,12 +20,12 @@ const PARTING_MILLIS_MAX: u64 = 10_000;
 /// The time within which a cluster ends a connection after a login at another node, in milliseconds.
 const TAKEOVER_MILLIS: u64 = 1_000;
 
-/// How thoroughly the primary is probed.
+/// How thorough a health check of the primary is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeDepth {
-    /// The probe only opens a connection, TLS included.
+    /// The check only opens a connection, TLS included.
     Knock,
-    /// The probe logs in, and disconnects at once.
+    /// The check logs in, and disconnects at once.
     Login,
 }
 
@@ -49,26 +49,26 @@ enum Phase {
     InUse,
     /// Nothing new is sent.
     Draining,
-    /// A probe logs in at the primary, to see whether that ends the connection to the standby.
+    /// A health check logs in at the primary, to see whether that ends the connection to the standby.
     TestingLogin,
-    /// A PINGREQ to the standby awaits its answer. The standby's pending messages arrive before that.
+    /// A PINGREQ to the standby awaits its response. The standby's pending messages arrive before that.
     Asking,
-    /// The standby has answered the ping, and has sent nothing else.
+    /// The standby has responded to the ping, and has sent nothing else.
     Drained,
 }
 
-/// Schedules the probes of the primary while a standby is in use, and leads through the return.
+/// Schedules the health checks of the primary while a standby is in use, and leads through the return.
 #[derive(Clone, Debug)]
 pub struct Failback {
-    /// The pause between two probes of a primary that answers.
+    /// The pause between two health checks of a primary that responds.
     shortest_millis: u64,
     pause_millis: u64,
     probe_at: Mono,
-    /// The probe that is in progress.
+    /// The health check that is in progress.
     running: Option<ProbeDepth>,
-    /// When the last login probe ended.
+    /// When the last test login ended.
     logged_in_at: Option<Mono>,
-    /// Since when the primary has answered every probe.
+    /// Since when the primary has passed every health check.
     healthy_since: Option<Mono>,
     phase: Phase,
     /// Whether the primary has accepted the test login of this return.
@@ -110,7 +110,7 @@ impl Failback {
         self.phase != Phase::InUse
     }
 
-    /// Whether a login probe is in progress, or has ended within [`TAKEOVER_MILLIS`].
+    /// Whether a test login is in progress, or has ended within [`TAKEOVER_MILLIS`].
     pub(crate) fn has_just_logged_in(&self, now: Mono) -> bool {
         let is_recent = self.logged_in_at.is_some_and(|at| now.millis_since(at) < TAKEOVER_MILLIS);
         is_recent || self.running == Some(ProbeDepth::Login)
@@ -130,13 +130,14 @@ impl Failback {
         if self.running.is_some() || !is_due {
             return None;
         }
-        // In a cluster a login would end the connection in use, so it is avoided while that is possible.
+        // Log in only at an independent primary or for the final test: in a cluster, a login ends the connection
+        // in use.
         let needs_login = are_independent || self.phase == Phase::TestingLogin;
         self.running = Some(if needs_login { ProbeDepth::Login } else { ProbeDepth::Knock });
         self.running
     }
 
-    /// Records the result of a probe. Returns `true` if it has failed during the return, which is cancelled.
+    /// Records the result of a health check. Returns `true` if it has failed during the return, which is cancelled.
     pub(crate) fn probed(&mut self, is_healthy: bool, back_after_millis: u64, now: Mono) -> bool {
         if self.running.take() == Some(ProbeDepth::Login) {
             self.logged_in_at = Some(now);
@@ -193,7 +194,7 @@ impl Failback {
         }
     }
 
-    /// Records the standby's answer to a ping. Returns `true` if the connection has survived a login at the
+    /// Records the standby's response to a ping. Returns `true` if the connection has survived a login at the
     /// primary, so that the two are not one cluster.
     pub(crate) fn handle_pong(&mut self, is_idle: bool) -> bool {
         let was_asked = self.phase == Phase::Asking;

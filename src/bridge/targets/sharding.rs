@@ -1,7 +1,7 @@
 //! Sharding: several central brokers share the topics of one bridge. Pure.
 //!
 //! Each central broker has a link and a queue of its own, and a message joins its queue when it is published.
-//! So a broker that is down holds up only its own topics, and a standby sends the same queue over another
+//! So a broker that is down delays only its own topics, and a standby sends the same queue over another
 //! connection. The map from topics to brokers is a hash: it needs no state and no registry.
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ impl TopicKeys for Keys {
     fn key(&self, topic: &str) -> (u64, u8) {
         match self.0.map(topic) {
             Some((remote, rule)) => (key_of(&remote, rule), rule.masters),
-            // No rule forwards the topic, but the caller still needs a shard for it.
+            // Hash the local topic if no rule forwards it, since the caller still needs a shard.
             None => (fnv(topic.as_bytes()), 1),
         }
     }
@@ -200,8 +200,8 @@ pub fn draining_links(
         if is_gone && let Some(next) = link.successor(new) {
             let inbound = link.inbound.iter().map(|rule| Rule { on_demand: false, ..rule.clone() }).collect();
             let client_id = link.client_id.clone();
-            // New messages wait until this link's queue is empty, so the link fails over at once if its
-            // primary is offline.
+            // Set `down_after` to 0, so that the draining link fails over at once if its primary is offline: new
+            // messages wait until its queue is empty.
             let draining =
                 LinkConfig { client_id, inbound, down_after_millis: 0, ..next.in_place_of(link.broker()) };
             if !draining.has_client_id_conflict(new) {
@@ -313,7 +313,7 @@ pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<Destination> {
 fn destination(bridge: &[&LinkConfig], topic: &str) -> Destination {
     let first = bridge[0];
     let mut found = Destination { bridge: first.bridge().to_owned(), ..Destination::default() };
-    // Only a rule with its whole name forwards a named queue, and `exclude` does not apply to one.
+    // Apply `exclude` only to ordinary topics. A named queue is forwarded only by a rule with its whole name.
     if !topic::is_queue(topic) {
         found.exclusion = first.exclusion_of(topic).map(str::to_owned);
     } else if !first.forwarded_queues().any(|queue| queue == topic) {

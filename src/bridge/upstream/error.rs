@@ -21,7 +21,7 @@ pub enum EncodeError {
     StompFrame(tidegate_stomp::EncodeError),
     #[error("username, password or virtual_host: STOMP cannot carry it: {0}")]
     StompLogin(tidegate_stomp::EncodeError),
-    /// `rumqttc` refuses the packet. Its two versions of MQTT have different error types.
+    /// `rumqttc` rejects the packet. Its two versions of MQTT have different error types.
     #[error("{0}")]
     MqttCodec(String),
 }

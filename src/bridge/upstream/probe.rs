@@ -11,7 +11,7 @@ use crate::config::LinkConfig;
 use crate::requests::{Cause, Credentials, Outcome, Request, SessionPresence};
 use crate::upstream;
 
-/// A central broker's answer to a test login.
+/// A central broker's response to a test login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeResult {
     /// The login is accepted.
@@ -34,8 +34,8 @@ pub struct LoginProbe {
 impl LoginProbe {
     /// Prepares test logins at the first address of `config`.
     pub fn new(config: &LinkConfig) -> Self {
-        // The probe acknowledges no message, so whatever waits at the central broker stays there. It keeps
-        // the bridge's Receive Maximum, because FlashMQ cuts the session's queue to that length.
+        // Log in without the will, but with the bridge's Receive Maximum, to which FlashMQ cuts the session's
+        // queue. The test acknowledges no message, so all that waits at the central broker stays there.
         let config = LinkConfig { presence: None, ..config.clone() };
         Self { session: upstream::begin(&config), found_no_session: false, is_rejected: false }
     }
@@ -62,7 +62,7 @@ impl LoginProbe {
     /// The login cannot be encoded.
     pub fn open(&mut self, login: Credentials, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
         self.is_rejected = false;
-        // The previous test may have timed out.
+        // Abandon the previous test login, in case it has timed out.
         self.session.abandon_login();
         self.session.open(0, login, now)?;
         let before = out.len();
@@ -76,14 +76,14 @@ impl LoginProbe {
     pub fn receive(&mut self, input: &mut BytesMut, now: Mono, out: &mut BytesMut) -> Option<ProbeResult> {
         loop {
             let Some(outcome) = self.session.receive(input, now) else {
-                // A NATS server sends INFO first, and the login is the answer to that.
+                // Flush the client's output, since a NATS login is sent only in response to the server's INFO.
                 self.session.take_output(out);
                 return None;
             };
             match outcome {
                 Outcome::Welcome(terms) => {
                     self.found_no_session |= terms.memory != SessionPresence::Kept;
-                    // Discard pending output: a probe must not subscribe.
+                    // Discard pending output, since a test login must not subscribe.
                     self.session.take_output(&mut BytesMut::new());
                     let leave = Request::Leave { forget: false };
                     let before = out.len();
@@ -104,7 +104,7 @@ impl LoginProbe {
         }
     }
 
-    /// The result of a probe whose connection ended before the login was answered.
+    /// The result of a test login whose connection ended before the broker responded.
     pub fn lost(&mut self, why: String, now: Mono) -> ProbeResult {
         self.session.lost(why.clone(), now);
         self.receive(&mut BytesMut::new(), now, &mut BytesMut::new()).unwrap_or(ProbeResult::Refused(why))

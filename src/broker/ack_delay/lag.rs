@@ -30,8 +30,8 @@ impl Lag {
     #[inline]
     pub(crate) fn on_settle(&mut self, published: Wall, now: Wall) {
         let millis = millis_between(published, now);
-        // Only a message that is newer than the estimate may lower it. The youngest readings of a pack are
-        // settled after next to no time.
+        // Let only a message that was published after the last update lower the estimate. The youngest messages
+        // of a pack are settled after next to no time, and would distort it.
         if millis >= self.peak_millis || published >= self.measured_at {
             self.peak_millis = millis.max(self.peak_millis - self.peak_millis.div_ceil(8));
             self.measured_at = now;
@@ -46,7 +46,7 @@ impl Lag {
         if is_alone {
             self.progress_at = now;
         }
-        // An uplink that has fallen silent settles nothing, so the silence itself counts as lag.
+        // Count the time without progress as lag too, since a silent uplink settles nothing.
         self.peak_millis.max(millis_between(self.progress_at, now))
     }
 }

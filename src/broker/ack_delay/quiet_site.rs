@@ -42,7 +42,8 @@ impl QuietSite {
     #[inline]
     pub(super) fn on_message(&mut self, publisher: SessionKey, silent_millis: u64, now: Mono) -> bool {
         if now >= self.quiet_from {
-            // A poller, or devices that all send at the top of the second, should share one commit.
+            // Hold even the first message after a recent burst: pollers and synchronized devices should share a
+            // commit.
             let is_next_poll =
                 self.messages > LONE_MESSAGES_MAX && now.millis_since(self.quiet_from) < POLL_MILLIS_MAX;
             self.lone = if is_next_poll { None } else { Some(publisher) };
@@ -51,7 +52,7 @@ impl QuietSite {
             || silent_millis > PROMPT_MILLIS_MAX
             || self.messages >= LONE_MESSAGES_MAX
         {
-            // A second device, a steady stream or a poller: holds would gather several messages.
+            // Hold the rest of the burst: a second device, a steady stream or a poller lets messages share a commit.
             self.lone = None;
         }
         self.messages = self.messages.saturating_add(1);

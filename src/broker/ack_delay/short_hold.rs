@@ -7,7 +7,7 @@
 //! Two things could make that wrong, and each has its part:
 //!
 //! - The disk has become quicker than its estimate. [`CommitTime`] errs low, and times a commit again.
-//! - The consumer answers only after the publisher has been acknowledged, as in a program that is both.
+//! - The consumer acknowledges only after the publisher has been acknowledged, as in a program that is both.
 //!   [`Misses`] makes short holds ever rarer for a publisher whose holds run out.
 
 use std::time::Duration;
@@ -106,7 +106,7 @@ impl Misses {
             return;
         }
 
-        // A stall of the disk is not the hold's fault, and must not end short holds for minutes.
+        // Cap the measured time at three holds, so that a disk stall does not disable short holds for minutes.
         let took_micros = (now.0 - start.0).min(3 * (end.0 - start.0));
         self.backoff_until = Mono(now.0 + took_micros * u64::from(self.backoff_factor));
         self.backoff_factor = BACKOFF_FACTOR_MAX.min(2 * self.backoff_factor + 1);

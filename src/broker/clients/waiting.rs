@@ -20,7 +20,7 @@ impl Broker {
         self.dispatcher.journal.set_store_queue_full(bytes > self.dispatcher.limits.store_queue_bytes_max);
     }
 
-    /// Whether the open batch, the store's queue or the waiting answers have reached their limit. The caller
+    /// Whether the open batch, the store's queue or the waiting acks have reached their limit. The caller
     /// must then pass no command until a submission or a commit has changed that.
     #[inline]
     pub fn is_saturated(&self) -> bool {
@@ -34,19 +34,19 @@ impl Broker {
         self.dispatcher.has_many_effects()
     }
 
-    /// Memory of the answers that wait for the store, in bytes.
+    /// Memory of the acks that wait for the store, in bytes.
     #[inline]
     pub fn answers_memory(&self) -> u64 {
         self.dispatcher.journal.answers_memory()
     }
 
-    /// Whether the answers that wait for the store use more than
+    /// Whether the acks that wait for the store use more than
     /// [`answers_bytes_high`](tidegate_model::BrokerConfig::answers_bytes_high).
     pub fn has_many_answers(&self) -> bool {
         self.dispatcher.journal.has_many_answers()
     }
 
-    /// Returns and clears the connection that last added a waiting answer above `answers_bytes_high`.
+    /// Returns and clears the connection that last added a waiting ack above `answers_bytes_high`.
     #[inline]
     pub fn take_over_mark(&mut self) -> Option<ConnId> {
         self.dispatcher.journal.take_over_mark()

@@ -7,6 +7,6 @@ use tidegate_model::{ClientEvent, ConnId, PageRequest};
 pub enum Effect {
     /// Send this to the connection.
     Client(ConnId, ClientEvent),
-    /// Ask the store for messages; the answer comes back as `StoreEvent::Page`.
+    /// Ask the store for messages; the page comes back as `StoreEvent::Page`.
     Load(PageRequest),
 }

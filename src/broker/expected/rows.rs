@@ -128,7 +128,7 @@ pub(super) fn write_changes(journal: &mut Journal, before: Rows, after: Rows) {
             journal.put(Space::Broker, key, value);
         }
     }
-    // Nobody waits for this write, but a power cut must not take back what an operator has seen.
+    // Commit at once, although no client waits: a power cut must not undo a state that an operator has seen.
     journal.make_urgent();
 }
 

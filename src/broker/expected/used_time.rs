@@ -22,7 +22,7 @@ use super::rows::UPTIME_KEY;
 use crate::dispatch::{Dispatcher, Timer};
 use crate::journal::Journal;
 
-/// The used time is stored each time this part of `within` has passed.
+/// The used time is stored each time `within` divided by this number has passed.
 const WITHIN_DIVISOR: u32 = 8;
 /// The longest time between two writes of a used time.
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
@@ -117,7 +117,7 @@ impl UsedTimes {
         now: Mono,
         used_min: fn(Duration) -> Duration,
     ) {
-        // Clear first, since a later uptime would add to a used time that is left.
+        // Clear the used times of devices that have published first, or the new uptime would add to them.
         self.clear_heard(journal, names);
 
         let is_due = |id: &&DeviceId| {

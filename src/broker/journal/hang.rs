@@ -48,7 +48,7 @@ struct Check {
 pub enum Hang {
     /// The commit has become overdue.
     Began(Duration),
-    /// The disk has answered.
+    /// The disk has responded.
     Ended(Duration),
 }
 
@@ -89,7 +89,7 @@ impl HangWatch {
         self.hangs_for().map(Hang::Began)
     }
 
-    /// For how long the disk has not answered, if that counts as a hang.
+    /// For how long the disk has not responded, if that counts as a hang.
     fn hangs_for(&self) -> Option<Duration> {
         (self.waited >= HANGS_AFTER).then_some(self.waited)
     }

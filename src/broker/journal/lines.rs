@@ -1,11 +1,11 @@
-//! The order of the answers that wait.
+//! The order of the acks that wait.
 //!
-//! Answers that wait for a commit stand in one *common* line: batches become durable in order, so it is
-//! served from its front. A held acknowledgement may leave at any time, so its connection gets a line of its
-//! own and holds up nobody else. Later answers of that connection stand behind it. Earlier ones may still
-//! stand in the common line, and leave first.
+//! Acks that wait for a commit are in one *common* list: batches become durable in order, so it is served from
+//! its front. A held acknowledgement may leave at any time, so its connection gets a list of its own and blocks
+//! nobody else. Later acks of that connection wait behind it. Earlier ones may still be in the common list, and
+//! leave first.
 //!
-//! Invariant: a connection whose first answer may leave is in `ready`. Bound: that of the answers.
+//! Invariant: a connection whose first ack may leave is in `ready`. Bound: that of the acks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,46 +15,46 @@ use tidegate_model::{ConnId, Mono};
 use super::answers::Condition;
 use super::{AckPolicy, OpIndex, Waiter};
 
-/// An answer that waits in its connection's own list, because it or an earlier one is a deliberately delayed
+/// An ack that waits in its connection's own list, because it or an earlier one is a deliberately delayed
 /// acknowledgement.
 #[derive(Debug)]
 struct HeldAnswer {
     waiter: Waiter,
-    /// How many answers must have left the list that all connections share before this one may leave. That
-    /// keeps its connection's answers in order.
+    /// How many acks must have left the list that all connections share before this one may leave. That
+    /// keeps its connection's acks in order.
     behind: u64,
-    /// Until when the answer is delayed to test whether its publisher keeps sending. Zero without such a
+    /// Until when the ack is delayed to test whether its publisher keeps sending. Zero without such a
     /// test.
     not_before: Mono,
-    /// Whether the answer is held for no longer than a commit takes.
+    /// Whether the ack is held for no longer than a commit takes.
     is_short: bool,
 }
 
-/// The answers to clients, such as PUBACKs, and the deliveries that wait for a disk write or a deliberate
+/// The acks to clients, such as PUBACKs, and the deliveries that wait for a disk write or a deliberate
 /// delay. Those of one connection leave in order, but may overtake those of another.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     common: VecDeque<Waiter>,
-    /// Memory of all answers that wait for the disk.
+    /// Memory of all acks that wait for the disk.
     bytes: u64,
-    /// The number of answers that have ever joined `common`, the list that all connections share.
+    /// The number of acks that have ever joined `common`, the list that all connections share.
     joined: u64,
-    /// A separate list of answers for each connection with a deliberately delayed acknowledgement, so that it
+    /// A separate list of acks for each connection with a deliberately delayed acknowledgement, so that it
     /// blocks no other connection. No list is empty.
     held: BTreeMap<ConnId, VecDeque<HeldAnswer>>,
     /// For each message whose write is being delayed, the connection that waits for its acknowledgement.
     publishers: HashMap<OpIndex, ConnId>,
-    /// Connections whose first answer may be able to leave.
+    /// Connections whose first ack may be able to leave.
     ready: VecDeque<ConnId>,
-    /// When each probe ends, with its connection, the earliest first.
+    /// When each trial ends, with its connection, the earliest first.
     probes: VecDeque<(Mono, ConnId)>,
-    /// Set if an answer may have become free to leave without a disk write since the last
+    /// Set if an ack may have become free to leave without a disk write since the last
     /// [`take_changed`](Self::take_changed).
     has_changed: bool,
 }
 
 impl Lines {
-    /// Puts an answer behind all others of its connection.
+    /// Puts an ack behind all others of its connection.
     #[inline]
     pub(super) fn push(&mut self, waiter: Waiter) {
         if self.has_held(waiter.conn) {
@@ -71,20 +71,20 @@ impl Lines {
         !self.held.is_empty() && self.held.contains_key(&conn)
     }
 
-    /// Whether the connection has a list of its own, whose last answer is not in a short hold.
+    /// Whether the connection has a list of its own, whose last ack is not in a short hold.
     #[inline]
     pub(super) fn has_long_hold(&self, conn: ConnId) -> bool {
         !self.held.is_empty()
             && self.held.get(&conn).and_then(VecDeque::back).is_some_and(|held| !held.is_short)
     }
 
-    /// What the first answer in the connection's own list waits for.
+    /// What the first ack in the connection's own list waits for.
     pub(super) fn first_held(&self, conn: ConnId) -> Option<Condition> {
         self.held.get(&conn)?.front().map(|held| held.waiter.condition)
     }
 
-    /// Queues an answer in its connection's own list, where its delay blocks no other connection. `is_first`
-    /// says that the shared list has nothing for the connection. If `policy` is a probe, the answer does not
+    /// Queues an ack in its connection's own list, where its delay blocks no other connection. `is_first`
+    /// says that the shared list has nothing for the connection. If `policy` is a trial, the ack does not
     /// leave before its end.
     #[inline(never)]
     pub(super) fn push_held(&mut self, waiter: Waiter, is_first: bool, policy: AckPolicy) {
@@ -101,7 +101,7 @@ impl Lines {
         }
 
         let line = self.held.entry(conn).or_insert_with(|| VecDeque::with_capacity(1));
-        // The first answer of the list must not overtake the connection's answers in the shared list.
+        // Make the first ack of a new list wait for the common list, which may have earlier ones of its connection.
         let behind = if is_first || !line.is_empty() { 0 } else { self.joined };
         let is_short = matches!(policy, AckPolicy::Short(_));
         line.push_back(HeldAnswer { waiter, behind, not_before, is_short });
@@ -116,8 +116,8 @@ impl Lines {
         self.has_changed = true;
     }
 
-    /// Ends the connection's probe, if one is running. Returns whether the
-    /// connection has answers in a list of its own, which a delayed acknowledgement causes.
+    /// Ends the connection's trial, if one is running. Returns whether the
+    /// connection has acks in a list of its own, which a delayed acknowledgement causes.
     pub(super) fn end_probe(&mut self, conn: ConnId) -> bool {
         let Some(line) = self.held.get_mut(&conn) else { return false };
         if self.probes.iter().any(|(_, probed)| *probed == conn) {
@@ -131,13 +131,13 @@ impl Lines {
         true
     }
 
-    /// Has the first answer in each connection's own list checked again for whether it may leave.
+    /// Has the first ack in each connection's own list checked again for whether it may leave.
     pub(super) fn wake_all(&mut self) {
         self.ready.clear();
         self.ready.extend(self.held.keys());
     }
 
-    /// Whether an answer may be able to leave even without a commit. Clears `has_changed`.
+    /// Whether an ack may be able to leave even without a commit. Clears `has_changed`.
     #[inline]
     pub(super) fn take_changed(&mut self, now: Mono) -> bool {
         std::mem::take(&mut self.has_changed) || self.next_probe_end().is_some_and(|end| end <= now)
@@ -164,8 +164,8 @@ impl Lines {
         self.common.pop_front().inspect(|waiter| self.bytes -= u64::from(waiter.bytes))
     }
 
-    /// Finds the next answer in the connections' own lists that waits neither for an earlier answer nor for a
-    /// probe, and returns its condition. The caller then calls [`pop_ready`](Self::pop_ready) if that
+    /// Finds the next ack in the connections' own lists that waits neither for an earlier ack nor for a
+    /// trial, and returns its condition. The caller then calls [`pop_ready`](Self::pop_ready) if that
     /// is met, or else [`skip_ready`](Self::skip_ready).
     #[inline]
     pub(super) fn first_ready(&mut self, now: Mono) -> Option<Condition> {

@@ -48,7 +48,7 @@ pub(super) struct Wear {
 impl Wear {
     /// Charges a batch that goes to the store to the topic of one of its messages.
     pub(super) fn sample(&mut self, batch: &Batch, now: Mono) {
-        // A multiplicative hash, so that the sample does not follow a publisher's rhythm.
+        // Pick the sample by a multiplicative hash of the batch ID, so that it does not follow a publisher's rhythm.
         let start = (batch.id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40) as usize % batch.ops.len().max(1);
         let (before, from) = batch.ops.split_at(start);
         let Some((topic, size)) = from.iter().chain(before).find_map(topic_and_size) else { return };

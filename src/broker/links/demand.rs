@@ -3,7 +3,7 @@
 //!
 //! Each watched filter has the filters that its messages are wanted by, each with the number of
 //! subscriptions. Beyond [`WANTED_MAX`] of them only the subscriptions are counted; the filters are collected
-//! anew once few are left. The bridge learns of a change when it has asked, so at most one answer is in
+//! anew once few are left. The bridge learns of a change when it has asked, so at most one report is in
 //! progress. Subscriptions of bridges count for nothing.
 //!
 //! Bounds: [`WANTED_MAX`] filters for each watched one, of which a bridge has as many as it has rules.
@@ -31,13 +31,13 @@ struct Watcher {
     session: SessionKey,
     conn: ConnId,
     watched: Vec<Watched>,
-    /// Whether the bridge waits for an answer.
+    /// Whether the bridge waits for a report.
     is_asking: bool,
-    /// Whether the wanted filters have changed since the last answer.
+    /// Whether the wanted filters have changed since the last report.
     has_changed: bool,
-    /// Whether the bridge has been told that a changed answer will follow.
+    /// Whether the bridge has been told that a changed report will follow.
     is_announced: bool,
-    /// The number of answers sent so far.
+    /// The number of reports sent so far.
     answers: u64,
     /// When the unreported subscriptions are durable and acknowledged. By then they have got the local
     /// retained values.
@@ -61,7 +61,7 @@ enum Wanted {
 }
 
 impl Watched {
-    /// Counts a new subscription. Returns whether the answer for the bridge has changed.
+    /// Counts a new subscription. Returns whether the report for the bridge has changed.
     fn add(&mut self, filter: &str) -> bool {
         let Some(both) = topic::intersection(&self.filter, filter) else { return false };
         let filters = match &mut self.wanted {
@@ -81,15 +81,15 @@ impl Watched {
         has_changed
     }
 
-    /// Counts a removed subscription. Returns whether the answer for the bridge has changed.
+    /// Counts a removed subscription. Returns whether the report for the bridge has changed.
     fn remove(&mut self, filter: &str) -> bool {
         let Some(both) = topic::intersection(&self.filter, filter) else { return false };
         match &mut self.wanted {
             Wanted::Unknown => false,
             Wanted::Many(subscriptions) => {
                 *subscriptions = subscriptions.saturating_sub(1);
-                // Half of the bound, so that one subscription more or less does not change the answer each
-                // time.
+                // List the filters again only at half of the bound, so that one subscription more or less does
+                // not change the report each time.
                 let are_few = *subscriptions <= WANTED_MAX / 2;
                 if are_few {
                     self.wanted = Wanted::Unknown;
@@ -118,7 +118,7 @@ impl Watched {
 }
 
 impl Demand {
-    /// A bridge asks which filters below `filters` are wanted. The first answer of a connection is due at
+    /// A bridge asks which filters below `filters` are wanted. The first report of a connection is due at
     /// once, each other one when there is news.
     pub(super) fn watch(
         &mut self,
@@ -162,7 +162,7 @@ impl Demand {
         }
     }
 
-    /// Tells bridges at once that new subscriptions have changed what they watch. The answer itself may wait
+    /// Tells bridges at once that new subscriptions have changed what they watch. The report itself may wait
     /// for the bridge or for the store, and later messages would overtake it.
     pub(crate) fn announce(&mut self, sessions: &Sessions, effects: &mut Vec<Effect>, now: Wall) {
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.has_changed && !watcher.is_announced)
@@ -179,7 +179,7 @@ impl Demand {
         }
     }
 
-    /// The answers for the bridges that have asked and have news, each with the commit point that it waits for. The
+    /// The reports for the bridges that have asked and have news, each with the commit point that it waits for. The
     /// changes since the last call are durable at `after`.
     pub(super) fn take_answers(
         &mut self,

@@ -1,7 +1,7 @@
-//! Answers a bridge's `Sync` behind the first jobs of a connection, even if they are only on disk.
+//! Responds to a bridge's `Sync` behind the first jobs of a connection, even if they are only on disk.
 //!
-//! After a login, a bridge sends `TakeJobs` and `Sync`, and holds its queued messages until the answer. So
-//! those of a lower priority do not overtake the jobs.
+//! After a login, a bridge sends `TakeJobs` and `Sync`, and sends no queued message until the response. So those
+//! of a lower priority do not overtake the jobs.
 //!
 //! Bound: one wait for each session of a bridge, of at most [`READ_MILLIS_MAX`].
 
@@ -36,7 +36,7 @@ impl FirstJobs {
         }
     }
 
-    /// Answers the `Sync` of any session, or keeps it until that session's wait ends.
+    /// Responds to the `Sync` of any session, or keeps it until that session's wait ends.
     pub(crate) fn sync(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, tag: ReplyTag) {
         match self.0.iter_mut().find(|wait| Some(wait.conn) == dispatcher.sessions[key].conn()) {
             Some(wait) => wait.syncs.push(tag),

@@ -1,8 +1,8 @@
 //! Requests that a central broker sends to this gateway through a bridge.
 //!
-//! A request comes in as a message to [`ASK`](tidegate_model::link::ASK), which no client can send and no
-//! client gets. The driver takes it and answers with [`Broker::answer_ask`](crate::Broker::answer_ask): the
-//! answer goes only to the bridge that brought the request. Neither is ever stored.
+//! A request comes in as a message to [`ASK`](tidegate_model::link::ASK), which no client can send and no client
+//! gets. The driver takes it and responds with [`Broker::answer_ask`](crate::Broker::answer_ask): the response
+//! goes only to the bridge that brought the request. Neither is ever stored.
 //!
 //! Bounds: `REQUESTS_MAX` requests of `REQUEST_BYTES_MAX`.
 
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use heapless::Deque;
 use tidegate_model::Message;
 
-/// Requests that wait for the driver. More are dropped: their senders get no answer and ask again.
+/// Requests that wait for the driver. More are dropped: their senders get no response and ask again.
 const REQUESTS_MAX: usize = 8;
 /// Longest payload of a request.
 pub(super) const REQUEST_BYTES_MAX: usize = 4096;

@@ -1,9 +1,9 @@
-//! What bridges want to know when they start again, such as what they have asked their central brokers for:
-//! a central broker's session outlives this process. Each note is a row of [`Space::Broker`]. Programs that
-//! know nothing of such rows leave them as they are.
+//! The *saved state* of bridges: what they need when they start again, such as what they have asked their central
+//! brokers for, whose sessions outlive this process. Each entry is a row of [`Space::Broker`]. Programs that know
+//! nothing of such rows leave them as they are.
 //!
-//! Bounds: [`TEXTS_MAX`] texts in a note, and one note about each thing for each bridge. They go with the
-//! bridge's session, but for [`Note::Usage`]: the carrier does not forget either.
+//! Bounds: [`TEXTS_MAX`] texts in an entry, and one entry of each kind for each bridge. They go with the bridge's
+//! session, but for [`Note::Usage`]: the carrier does not forget either.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +16,15 @@ use crate::journal::Journal;
 use crate::placement::bridge_of;
 use crate::session::Session;
 
-/// The most texts in a note. A longer note is ignored.
+/// The most texts in an entry. A longer entry is ignored.
 const TEXTS_MAX: usize = 1024;
 /// The version of a row's value.
 const VERSION: u8 = 1;
 
-/// What a note is about, and the client identifier of the bridge that keeps it.
+/// The kind of an entry, and the client identifier of the bridge that keeps it.
 type NoteKey = (Note, Box<str>);
 
-/// The notes of all bridges.
+/// The saved state of all bridges.
 #[derive(Debug, Default)]
 pub struct LinkNotes(BTreeMap<NoteKey, Box<[Box<str>]>>);
 
@@ -42,7 +42,7 @@ const NOTES: [Note; 11] = [
     Note::Exclusions,
 ];
 
-/// The prefix of the row keys for this kind of note.
+/// The prefix of the row keys for this kind of entry.
 fn prefix(note: Note) -> &'static str {
     match note {
         Note::Subscriptions => "upstream/",
@@ -59,18 +59,18 @@ fn prefix(note: Note) -> &'static str {
     }
 }
 
-/// The client identifier under which a link's note is kept.
+/// The client identifier under which a link's entry is kept.
 fn owner(about: Note, client_id: &str) -> &str {
     if about == Note::Usage { bridge_of(client_id) } else { client_id }
 }
 
 impl LinkNotes {
-    /// What the bridge with this client identifier has noted, in this run or an earlier one.
+    /// What the bridge with this client identifier has saved, in this run or an earlier one.
     pub fn of(&self, about: Note, client_id: &str) -> Vec<String> {
         self.texts(about, client_id).iter().map(ToString::to_string).collect()
     }
 
-    /// Each bridge's client ID with its note of the kind `about`.
+    /// Each bridge's client ID with its entry of the kind `about`.
     pub fn all(&self, about: Note) -> impl Iterator<Item = (&str, Vec<String>)> {
         self.0.keys().filter(move |(of, _)| *of == about).map(move |(_, id)| (&**id, self.of(about, id)))
     }
@@ -79,7 +79,7 @@ impl LinkNotes {
         self.0.get(&(about, owner(about, client_id).into())).map_or(&[], |texts| texts)
     }
 
-    /// Replaces a note of `session`, if it belongs to a bridge.
+    /// Replaces an entry of `session`, if it belongs to a bridge.
     pub(crate) fn remember(
         &mut self,
         session: &Session,
@@ -92,7 +92,7 @@ impl LinkNotes {
         }
     }
 
-    /// Replaces a note. Without texts it is removed.
+    /// Replaces an entry. Without texts it is removed.
     fn set(&mut self, about: Note, client_id: &str, texts: Box<[Box<str>]>, journal: &mut Journal) {
         let client_id = owner(about, client_id);
         let key = (about, client_id.into());
@@ -118,7 +118,7 @@ impl LinkNotes {
         }
     }
 
-    /// Removes the notes of a bridge whose session has ended, except its data usage.
+    /// Removes the saved state of a bridge whose session has ended, except its data usage.
     pub(crate) fn remove_all(&mut self, client_id: &str, journal: &mut Journal) {
         let own = NOTES.into_iter().filter(|about| *about != Note::Usage);
         for about in own {
@@ -126,7 +126,7 @@ impl LinkNotes {
         }
     }
 
-    /// Restores a note. Ignores other kinds of rows, and rows of a newer version.
+    /// Restores an entry. Ignores other kinds of rows, and rows of a newer version.
     pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
         let named = |about: &Note| std::str::from_utf8(key.strip_prefix(prefix(*about).as_bytes())?).ok();
         let found = NOTES.into_iter().find_map(|about| Some((about, named(&about)?)));

@@ -1,12 +1,11 @@
 //! Messages that wait for an `out` rule that was removed.
 //!
 //! They were acknowledged, so they stay in their queue until the rule is back or an operator moves or purges
-//! them; nothing is copied or written. The bridge forwards what is behind them. A note of the session lists
-//! the removed filters, so that a restart knows too, and only a queue with such a note compares its messages
-//! with the rules. They are counted in the background, a page at a time, whether or not the central broker is
-//! online.
+//! them; nothing is copied or written. The bridge forwards what is behind them. The session's saved state lists
+//! the removed filters, so that a restart knows too, and only a queue with such a list compares its messages with
+//! the rules. They are counted in the background, a page at a time, whether or not the central broker is online.
 //!
-//! Bounds: `FILTERS_MAX` filters in a note, one timer for each queue that is being counted.
+//! Bounds: `FILTERS_MAX` filters in a list, one timer for each queue that is being counted.
 //!
 //! A queue of their own would cost a write for each message, fail on a full disk, and lose their order when
 //! the rule is back.
@@ -58,7 +57,7 @@ impl Links {
         tables: SessionQueues<'_>,
     ) -> Vec<String> {
         let session = tables.session(key);
-        // A rule whose priority has changed has left messages in one queue, and subscribes for another.
+        // Take the filters of all the link's sessions: a rule with a new priority has left messages in its old queue.
         let of_link = tables.sessions.all_of_link(link_of(session.client_id()));
         let subscribed = of_link.flat_map(|other| tables.session(other).subscriptions().keys());
         let mut removed: BTreeSet<String> = subscribed.map(ToString::to_string).collect();
@@ -83,7 +82,7 @@ impl Links {
         let Some(range) = queue.uncounted() else {
             let queue = &mut dispatcher.queues[counted.key];
             queue.count_unmatched(0, Seq::MAX);
-            // If nothing waits for the removed rules, the next start need not count again.
+            // Forget the removed rules if nothing waits for them, so that the next start need not count again.
             if let Owner::Session(key) = queue.owner()
                 && !has_unmatched(dispatcher.session_queues(), key)
             {

@@ -69,7 +69,7 @@ pub(crate) enum Stage {
     Queued,
     /// The message was sent, so the client may have it.
     Sent,
-    /// The client has answered with PUBREC.
+    /// The client has responded with PUBREC.
     Received,
     /// The client has sent the message with QoS 2. Mosquitto would have published it at PUBREL.
     Unreleased,
@@ -129,7 +129,7 @@ pub(super) fn subscription(mut input: &[u8]) -> Option<Subscription> {
         qos: qos(qos_bits)?,
         no_local: flags & 4 != 0,
         retain_as_published: flags & 8 != 0,
-        // The client has had the retained values.
+        // Send no retained messages for this subscription: Mosquitto has sent them already.
         retain_handling: RetainHandling::Skip,
     };
     let client = name(input, client_len)?.into();
@@ -167,7 +167,7 @@ fn properties(input: &mut &[u8]) -> Option<(Properties, Option<u32>)> {
                 found.payload_is_text = take(input)? != [0];
                 found.payload_is_bytes = !found.payload_is_text;
             }
-            // The expiry interval, which the chunk has as a date.
+            // Skip the Message Expiry Interval, since the chunk has the expiry as a date.
             0x02 => _ = take::<4>(input)?,
             0x03 => found.content_type = Some(text(input)?),
             0x08 => found.response_topic = Some(text(input)?),

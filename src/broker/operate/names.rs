@@ -58,7 +58,7 @@ impl Selection {
         let is_bridge = tables.sessions.of_link(client_id).is_some();
         let key =
             tables.sessions.of_client(client_id).filter(|_| !is_bridge).ok_or(OperateError::NoSuchQueue)?;
-        // Any other session keeps no copy of what is in flight, and its backlog can be read only in order.
+        // Reject a non-persistent session: it keeps no copy of what is in flight, and can be read only in order.
         if !tables.own(key).is_lasting() {
             return Err(OperateError::NotPersistent);
         }

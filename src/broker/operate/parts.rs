@@ -129,7 +129,7 @@ pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<S
     let mut entries: Vec<Entry> = queued.take(PART_MESSAGES_MAX as usize).collect();
     let next = entries.last().map_or(range.end, |last| range.end.min(last.seq + 1));
 
-    // A session that has left a shared subscription may still hold messages of it.
+    // Search all sessions for deliveries in flight: one that has left a shared subscription may still have some.
     let queue = dispatcher.queues.reference(key);
     let slots = dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight().iter());
     let in_flight = slots.filter(|slot| slot.queue == queue);
@@ -147,7 +147,7 @@ fn probe_of_condition(dispatcher: &Dispatcher, condition: &Condition) -> Option<
 
 /// What a page holds below `end`, without what is `gone` since it was asked for.
 fn part_of(page: Page, gone: &BTreeSet<Seq>, end: Seq) -> Part {
-    // The store does not know of messages behind its last one that were settled before they were written.
+    // Treat an empty page that does not advance as the end: later messages were settled before being written.
     let is_past_all = page.entries.is_empty() && page.next <= page.from && !page.is_unavailable;
     let next = if is_past_all { end } else { page.next.min(end) }.max(page.from + 1);
     let entries = page.entries.into_iter().filter(|entry| entry.seq < end && !gone.contains(&entry.seq));

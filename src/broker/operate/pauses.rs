@@ -1,6 +1,6 @@
 //! Pauses a bridge while an operator purges or moves its messages.
 //!
-//! A bridge holds the first messages of its queue, even while its central broker is offline. To get them
+//! A bridge has taken the first messages of its queue, even while its central broker is offline. To get them
 //! back, its connection is closed and its session is paused. The pause ends with the job, or by itself when
 //! the operator does not continue. Showing messages needs no pause: they are read from the store.
 
@@ -24,7 +24,7 @@ impl Pauses {
     }
 
     /// Keeps a bridge from getting messages while an operator works on its queue. `true`: the pause is new,
-    /// and the connection is to be closed, so that the bridge returns what it holds.
+    /// and the connection is to be closed, so that the bridge returns its deliveries.
     pub(super) fn pause(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> bool {
         let until = now.mono.plus_millis(PAUSE_MILLIS);
         let before = dispatcher.sessions[key].pause(until);

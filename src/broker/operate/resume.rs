@@ -72,7 +72,7 @@ impl Broker {
                 (found.done, found.next)
             }
             Ok(None) => (0, Some(cursor.from)),
-            // The caller knows of no position, so its job begins again at the front.
+            // Restart a renumbered search at the front, since the caller keeps no position of its own.
             Err(OperateError::Renumbered) => return self.resume_search(name, condition, action, count, now),
             Err(error) => return Err(error),
         };
@@ -81,12 +81,13 @@ impl Broker {
         let mut left = selection.waiting(&self.dispatcher);
         match (next, &cursor.stay) {
             (None, Some((_, why))) if is_move && done == 0 => return Err(why.clone()),
-            // What a subscriber may have is never purged, so its caller must not wait for that.
+            // Report a finished purge as complete: the messages that stay were sent to a subscriber, and are
+            // never purged.
             (None, Some(_)) if !is_move => left = 0,
             (Some(_), Some((spared, _))) if !is_move => {
                 left = left.min(selection.messages(&self.dispatcher.queues).saturating_sub(*spared));
             }
-            // Unmatched messages that are not counted yet may follow.
+            // Report at least one message as left, since unmatched ones that are not counted yet may follow.
             (Some(_), _) if selection.only_unmatched => left = left.max(1),
             _ => {}
         }
@@ -106,14 +107,14 @@ impl Cursor {
     fn advance(mut self, next: Option<Seq>, has_got_count: bool, now: Mono) -> Option<Self> {
         self.used = now;
         if self.target.is_some() && self.stay.is_some() {
-            // The last step of this move has reported its count, so the next request gets the reason.
+            // Keep the cursor even at the end, so that the next request can report why some messages had to stay.
             self.from = next.unwrap_or(BEHIND_ALL);
             return Some(self);
         }
 
         self.from = next?;
         if has_got_count {
-            // The caller wants the oldest messages, and a consumer may return one before the next request.
+            // Restart at the front: the caller wants the oldest messages, and a consumer may return one meanwhile.
             self.from = 0;
             self.stay = None;
         }

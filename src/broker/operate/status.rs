@@ -47,7 +47,7 @@ pub struct Gauges {
     pub queued_bytes: u64,
     /// Memory of queued messages in bytes.
     pub queue_memory: usize,
-    /// Answers and deliveries that wait for the store.
+    /// Acks and deliveries that wait for the store.
     pub waiting_for_store: usize,
     /// Wills that may still be published.
     pub wills: usize,
@@ -199,7 +199,7 @@ impl Broker {
             store.bytes_written_per_message = store.bytes_written_total() as f64 / messages as f64;
         }
         store.used_bytes = room.map_or(0, |room| room.used);
-        // What a full store has left is for its own work.
+        // Report no room for a full store, since what it has left is reserved for its own work.
         store.room_bytes = room.map(|room| if is_full { 0 } else { room.total.saturating_sub(room.used) });
         store.capacity =
             if self.disk().is_full_for_backlogs() { StoreCapacity::Full } else { StoreCapacity::Free };

@@ -111,7 +111,7 @@ impl SysTopics {
     ) -> bool {
         let due: Vec<&SysRequest> = self.asks.iter().filter(|ask| request_is_due(dispatcher, ask)).collect();
         for (topic, payload) in values {
-            // Some topics hold a client ID, which may have any character.
+            // Skip a topic with forbidden characters: some topics contain a client ID, which may have any.
             if dispatcher.access().rejects_characters_of(topic) {
                 continue;
             }
@@ -140,7 +140,7 @@ impl SysTopics {
 
 fn request_is_due(dispatcher: &Dispatcher, ask: &SysRequest) -> bool {
     let Some(session) = dispatcher.sessions.get(ask.session) else { return true };
-    // The values must not overtake a SUBACK that waits for the store.
+    // Wait until the session has no pending ack, so that the values do not overtake its SUBACK.
     session.conn() != Some(ask.conn) || !session.has_waiting_answers()
 }
 

@@ -48,7 +48,7 @@ impl Queue {
             None => 0,
             Some(_) if self.scratch => LAG_MILLIS_MAX,
             Some(_) if self.messages == 0 => 0,
-            // Its consumer is offline.
+            // Assume the longest lag if nothing is in flight, since the consumer is then offline.
             Some(_) if self.unsettled == 0 => LAG_MILLIS_MAX,
             Some(_) => self.lag.on_enqueue(self.messages == 1, now),
         }
@@ -65,7 +65,7 @@ impl Queue {
         self.note_gone(seq);
         let may_leave_out = self.is_lasting() && seq < self.stored_to + LEFT_OUT_MAX;
         if may_leave_out && journal.cancel(&mut self.marks, id, seq) {
-            // The store has no unsettled message that numbers could be left out behind.
+            // Restart the run of unwritten messages at the tail if the store has no unsettled message of this queue.
             if self.messages == journal.unsubmitted(&self.marks) {
                 self.stored_to = self.tail;
             }

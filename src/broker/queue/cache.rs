@@ -1,7 +1,7 @@
 //! The part of a queue that is in memory, and the budget that all caches share.
 //!
 //! Invariant: the memory of every entry in every cache, of every message that lies in a cache, however many
-//! they are, and of every message that a group member holds unsettled (as not volatile, whatever its queue),
+//! they are, and of every message that a group member keeps unsettled (as not volatile, whatever its queue),
 //! is counted in [`MemoryBudget::used`] exactly once; what page requests may bring is counted as reserved
 //! until the page is there. So is the message of a delivery that waits for the store, until that leaves.
 
@@ -47,9 +47,9 @@ pub struct MemoryBudget {
     used: usize,
     reserved: usize,
     volatile: usize,
-    /// The part of `used` that members of groups hold unsettled, or that is delayed.
+    /// The part of `used` that members of groups keep unsettled, or that is delayed.
     unsettled: usize,
-    /// The part of `reserved` that deliveries hold while they wait for the store.
+    /// The part of `reserved` that deliveries use while they wait for the store.
     pending: usize,
     /// The number of deliveries that wait for the store, by the address of their message.
     pending_deliveries: BTreeMap<usize, u32>,
@@ -258,7 +258,7 @@ impl MemoryBudget {
         self.used
     }
 
-    /// Bytes held by queues whose entries the store has too.
+    /// Bytes used by queues whose entries the store has too.
     pub(crate) fn reclaimable(&self) -> usize {
         self.used - self.volatile
     }

@@ -85,7 +85,8 @@ impl Queue {
         let mut added = 0;
         for entry in page.entries {
             assert!((from..page.next).contains(&entry.seq), "a page holds what it says");
-            // Many properties take far more memory than their stored size, by which the page was reserved.
+            // Recheck the budget for each entry: properties may take far more memory than the stored size that
+            // was reserved.
             let memory = added_memory(&entry.message) + ids_bytes(&entry.options);
             if added > 0 && added + memory > reserved && !budget.has_room(memory) {
                 next = entry.seq;

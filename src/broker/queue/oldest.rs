@@ -24,7 +24,7 @@ impl Queue {
 
     /// When the oldest waiting message was published, as far as it is known.
     pub fn waiting_since(&self) -> Option<Wall> {
-        // An operator may have taken the messages straight from the store, which leaves it spilled.
+        // Check the message count too: a queue stays spilled after an operator has emptied it in the store.
         let has_spilled = self.messages > 0 && self.is_spilled() && self.spilled_since > Wall(0);
         self.cache_since().or(has_spilled.then_some(self.spilled_since))
     }

@@ -99,7 +99,7 @@ impl Queue {
         if self.is_volatile() || seq < self.loaded_to || !self.waits(seq) {
             return false;
         }
-        // A page that is in flight may bring it again.
+        // Mark the message as taken, so that a page that is being loaded does not bring it back.
         self.hold_out_of_turn(seq);
         self.unsettled -= 1;
         self.leave(size, cause.into(), budget);
@@ -159,7 +159,7 @@ impl Queue {
         }
         self.load = Load::Idle;
         budget.unreserve(reserved);
-        // The cache may have moved back meanwhile, never on.
+        // Filter out only the taken messages: the load cursor may have moved back since the request, but not forward.
         let fresh = page.entries.into_iter().filter(|entry| !self.is_taken(entry.seq));
         let entries =
             fresh.map(|entry| Entry { seq: entry.seq, message: entry.message, options: entry.options });

@@ -8,10 +8,10 @@ use super::{Load, Queue};
 use crate::journal::CommitPoint;
 
 impl Queue {
-    /// Gives a volatile queue a copy in the store, with the same messages under new numbers; `held` are those
-    /// that were handed out and may come back, `unstored` counts those that were handed out permanently.
-    /// Returns the entries in order: the caller enqueues them and tells the holders the new numbers (1, 2,
-    /// ...; what is not stored has the number 0).
+    /// Gives a volatile queue a copy in the store, with the same messages under new numbers. `returnable` are
+    /// those that were handed out and may come back, and `unstored` counts those that were handed out
+    /// permanently. Returns the entries in order: the caller enqueues them and tells their consumers the new
+    /// numbers (1, 2, ...; what is not stored has the number 0).
     pub(crate) fn spill_to_disk(
         &mut self,
         id: QueueId,
@@ -30,7 +30,7 @@ impl Queue {
         self.id = Some(id);
         self.scratch = scratch;
         self.spills = self.spills.wrapping_add(1);
-        // A page that an operator has asked for has the old numbers.
+        // Invalidate an operator's pending page, which has the old sequence numbers.
         self.settled_during_read = None;
         self.tail = all.len() as Seq + 1;
         self.loaded_to = self.tail;
@@ -66,8 +66,8 @@ impl Queue {
             && self.cache.memory() <= budget.free(true)
     }
 
-    /// Puts a renumbered message back after [`spill_to_disk`](Self::spill_to_disk): into the cache, unless
-    /// it is `held` by a consumer.
+    /// Puts a renumbered message back after [`spill_to_disk`](Self::spill_to_disk): into the cache, unless it is
+    /// in flight to a consumer.
     pub(crate) fn readmit(&mut self, entry: Entry, held: bool, at: CommitPoint, budget: &mut MemoryBudget) {
         self.marks.enqueue(entry.seq, at);
         if held {

@@ -46,7 +46,7 @@ impl Queue {
     /// The messages below `end` that wait only in the store, behind the `spared` ones. `None`: there are none, or
     /// they are not consecutive.
     pub(crate) fn unread_run(&self, spared: &Spared, end: Seq) -> Option<UnreadRun> {
-        // A message that is delayed, or that a prepared transaction holds, may be anywhere.
+        // Give up if a message is delayed or part of a prepared transaction, since its position is not known.
         if spared.in_flight.len() != self.unsettled as usize {
             return None;
         }
@@ -84,10 +84,10 @@ impl Queue {
         self.counters.purged(count);
         budget.make_room();
 
-        // Discard the pages on their way from the store, which may bring purged messages.
+        // Discard the pages that are being loaded, which may bring purged messages.
         self.move_back(self.loaded_to);
         self.settled_during_read = None;
-        // Skip the run, or it would be a hole for the next purge.
+        // Move the load cursor past the purged run, or that would be a hole for the next purge.
         if self.loaded_to == range.start {
             self.loaded_to = range.end;
         }

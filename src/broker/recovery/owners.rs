@@ -130,7 +130,7 @@ pub(super) fn restore_method(dispatcher: &mut Dispatcher, key: &[u8], value: &[u
     let Some((client_id, user)) = owner_rows::read_password(key, value) else { return };
     let session = dispatcher.sessions.of_client(client_id);
     if !session.is_some_and(|session| dispatcher.sessions[session].restore_method(&user)) {
-        // The session is gone, or belongs to another user.
+        // Delete the row: its session no longer exists, or belongs to another user.
         dispatcher.journal.delete_leftover(Space::Broker, key.into());
     }
 }

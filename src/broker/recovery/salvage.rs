@@ -25,7 +25,7 @@ pub(super) fn repair(dispatcher: &mut Dispatcher, recovered: &mut Recovered, sal
         let is_broken = row.0 == Space::Prepared
             && split_part_key(&row.1).is_ok_and(|(number, _)| broken.contains(&number));
         let missing = queue_of(&row).filter(|id| !known.contains_key(id));
-        // An older queue was deleted, and so was its row.
+        // Treat a missing queue with an old ID as deleted on purpose, so that its row is deleted too.
         let is_deleted = missing.is_some_and(|id| id < salvage.first_new);
         let is_stale = delivery_of(&row).is_some_and(|(id, seq)| !waits(known.get(&id), seq, salvage));
         if is_broken || is_deleted || is_stale {
@@ -71,7 +71,7 @@ fn queue_of((space, _, value): &Row) -> Option<QueueId> {
     }
 }
 
-/// The message that a row holds in flight: for a prepared transaction, or for a session with QoS 2.
+/// The message that a row has in flight: for a prepared transaction, or for a session with QoS 2.
 fn delivery_of((space, key, value): &Row) -> Option<(QueueId, Seq)> {
     match space {
         Space::Prepared if split_part_key(key).ok()?.1 > 0 => match read_part(value).ok()? {
@@ -98,7 +98,7 @@ fn waits(queue: Option<&RecoveredQueue>, seq: Seq, salvage: &Salvage) -> bool {
 /// Numbers of the prepared transactions that cannot be committed as a whole.
 fn broken_transactions(rows: &[Row], queues: &Queues, salvage: &Salvage) -> BTreeSet<u32> {
     let is_broken = |number: u32, space: Space, value: &[u8]| match (space, read_part(value)) {
-        // A checkpoint has the decision, and the write-ahead log has lost its effects.
+        // Count a decided transaction as broken: a checkpoint has the decision, but the log has lost its effects.
         (Space::Decided, _) => true,
         (_, Ok(StoredPart::Staged(queue, _))) => {
             let may_lack_end =

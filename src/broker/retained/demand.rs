@@ -43,7 +43,7 @@ impl Retained {
 
         match obstacle {
             Some(cause) if origin.is_rejected_if_not_retained(message.qos(), cause) => return Err(cause),
-            // The topic's older message is deleted.
+            // Count a message that cannot be retained as a deletion, since it deletes the topic's older value.
             Some(_) => demand.change(topic, before, 0),
             None => {
                 if after > before && origin.is_rejected_if_not_retained(message.qos(), NotRetained::Limit) {
@@ -66,7 +66,7 @@ impl Retained {
         self.rows.reserve(needs.into_iter().fold(none, |sum, need| sum + need.max(none)));
     }
 
-    /// Whether a large commit holds room, which it may not use up.
+    /// Whether a large commit has reserved room, which it may not use up.
     pub(crate) fn has_reserved_room(&self) -> bool {
         self.table().reserved.topics > 0 || self.table().reserved.bytes > 0
     }

@@ -52,7 +52,8 @@ impl Fingerprints {
     pub(super) fn insert(&mut self, message: &Message, is_stored: bool, journal: &mut Journal) {
         let topic = fnv(message.topic_bytes());
         if !self.by_topic.contains_key(&topic) && self.by_topic.len() >= FINGERPRINTS_MAX {
-            // The next hash is a random choice. A replay of a few more topics thus repeats only a few messages.
+            // Evict the next hash, a random choice, so that a replay of a few more topics repeats only a few
+            // messages.
             let next = self.by_topic.range(topic..).chain(&self.by_topic).next();
             if let Some((&other, _)) = next {
                 self.remove_hash(other, journal);

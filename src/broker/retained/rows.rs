@@ -97,8 +97,8 @@ impl Rows {
     /// Makes the message its topic's retained value. Returns `false` if there is no room for it.
     pub(super) fn set(&mut self, message: &Message, write: Write, journal: &mut Journal, now: Now) -> bool {
         let age = |last: &Message| Duration::from_millis(message.published().millis_since(last.published()));
-        // Sensors that retain each reading with QoS 0, as ESPHome does, would otherwise wear the card with
-        // commits that nobody waits for.
+        // Defer the write for sensors that retain each reading with QoS 0, as ESPHome does. They would otherwise
+        // wear the card with commits that nobody waits for.
         let is_deferred = write == Write::MayDefer
             && message.qos() == Qos::AtMostOnce
             && self.values.get(message.topic()).is_some_and(|last| age(last) < SENSOR_INTERVAL_MAX);
@@ -131,7 +131,7 @@ impl Rows {
     /// Removes the topic's retained value. Returns whether that needs a disk write.
     pub(super) fn remove(&mut self, topic: &str, is_stored: bool, journal: &mut Journal) -> bool {
         let existed = self.values.remove(topic).is_some();
-        // The store may have a value that memory lacks: it found no room, or its deletion is not durable yet.
+        // Delete the row even if memory lacks the value: it may have found no room, or its deletion is not durable.
         let has_row = is_stored && (existed || self.store_has_more || !journal.is_durable(self.changed_at));
         if has_row {
             self.changed_at = journal.commit_point();

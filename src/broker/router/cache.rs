@@ -165,12 +165,12 @@ impl Cache {
         self.generation += 1;
     }
 
-    /// Topics held, stale ones too.
+    /// The number of cached topics, stale ones included.
     pub(super) fn len(&self) -> usize {
         self.young.entries.len() + self.old.entries.len()
     }
 
-    /// Bytes held, stale ones too.
+    /// The cache's memory in bytes, stale entries included.
     pub(super) fn memory(&self) -> usize {
         self.young.bytes + self.old.bytes + self.seen.len() * size_of::<u32>()
     }
@@ -206,7 +206,7 @@ impl Half {
 /// the topic, and the routes with their identifiers.
 fn entry_bytes(topic: &str, routes: &[Route]) -> usize {
     let place = 2 * (size_of::<Entry>() + 1);
-    // The one empty route is shared by all topics without subscribers.
+    // Charge nothing for an empty list of routes, which all topics without subscribers share.
     let list = if routes.is_empty() { 0 } else { heap_bytes(size_of_val(routes) + 16) };
     let ids: usize = routes.iter().map(Route::ids_bytes).sum();
     place + heap_bytes(topic.len()) + list + ids

@@ -171,7 +171,7 @@ impl Router {
         }
     }
 
-    /// Adds a subscription, or replaces the terms of the one that `sink` has with the same filter. `filter`
+    /// Adds a subscription, or replaces the options of the one that `sink` has with the same filter. `filter`
     /// was checked by [`topic::Filter::parse`] and comes without `$share/<group>/`. True: it is new; false:
     /// replaced.
     pub fn subscribe(
@@ -247,7 +247,7 @@ impl Router {
         let mut found = std::mem::take(&mut self.scratch);
         self.trie.collect(topic, &mut found);
         found.sort_unstable_by_key(|(subscriber, _)| *subscriber);
-        // Rules stand behind all sinks, and exclusions last.
+        // Apply the exclusions, which sort last, behind all sinks and rules: each removes its session's routes.
         while let Some(&(Subscriber::Exclusion(session), _)) = found.last() {
             found.pop();
             found.retain(|(subscriber, _)| *subscriber != Subscriber::Sink(Sink::Session(session)));

@@ -76,7 +76,7 @@ impl Session {
     pub(super) fn restore_identity(&mut self, owner: Option<Owner>, listener: Option<Arc<str>>) {
         let (user, method) = match owner {
             Some(Owner { user, by_token: true }) => (Some(user), Method::Token),
-            // Its row does not tell a password from a certificate, whose user need not be listed anywhere.
+            // Assume a certificate, whose user need not be listed anywhere. A separate row marks a password login.
             Some(Owner { user, by_token: false }) => (Some(user), Method::Certificate),
             None if listener.is_some() => (None, Method::Anonymous),
             None => return,
@@ -195,6 +195,6 @@ pub(crate) fn identity_bytes(client_id: &str, identity: Option<&Identity>, right
     const COVERED_BYTES: usize = 256;
     let user = identity.and_then(|identity| identity.user.as_deref()).map_or(0, str::len);
     let token = identity.and_then(|identity| identity.rules.as_ref()).map_or(0, |rules| rules.memory());
-    // The queue for `memory` topics has a copy of the identifier.
+    // Count the client ID twice, since the queue for `memory` topics has a copy.
     (2 * client_id.len() + user + token + rights.map_or(0, Rights::memory)).saturating_sub(COVERED_BYTES)
 }

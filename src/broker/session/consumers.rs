@@ -1,4 +1,4 @@
-//! What a connection does at named queues: its consumers, and where it has answered a delivery.
+//! What a connection does at named queues: its consumers, and where it has acknowledged or rejected a delivery.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +19,16 @@ pub(super) struct Consumers {
     served: ServedQueues,
 }
 
-/// The named queues of which a connection has answered a delivery, also by consumers that have ended.
+/// The named queues of which a connection has acknowledged or rejected a delivery, also by consumers that have ended.
 #[derive(Debug, Default)]
 pub(crate) struct ServedQueues(Vec<Served>);
 
 #[derive(Clone, Copy, Debug)]
 struct Served {
     queue: QueueRef,
-    /// The highest [number](super::inflight::RedeliveryCopy::number) of an acknowledged delivery.
+    /// The highest [number](super::in_flight::RedeliveryCopy::number) of an acknowledged delivery.
     acknowledged: Option<u64>,
-    /// The number of the delivery that was answered last, if that was a NACK in a queue with a delay.
+    /// The number of the delivery that the client responded to last, if that was a NACK in a queue with a delay.
     rejected: Option<u64>,
 }
 

@@ -69,8 +69,8 @@ impl Session {
         copies
     }
 
-    /// The terms of each of the ascending `ids` once, the highest QoS last. A subscription that has ended
-    /// since the message was queued has those of the delivery.
+    /// The options of each of the ascending `ids` once, the highest QoS last. A subscription that has ended since
+    /// the message was queued has those of the delivery.
     fn terms_of(&self, ids: &[u32], delivery: &Delivery) -> SmallVec<[Terms; 4]> {
         let mut ids: SmallVec<[u32; 4]> = ids.into();
         ids.dedup();

@@ -48,7 +48,7 @@ impl Inbound {
     fn put(&mut self, tag: ReplyTag, received: Received) {
         let tags = self.tags.get_or_insert_default();
         tags.insert(tag, received);
-        // Removed entries lower the capacity for a while, and free nothing.
+        // Never lower the charge here: removals reduce the map's reported capacity for a while, but free no memory.
         self.charge.set(self.charge.bytes().max(table_bytes(tags.capacity())));
     }
 
@@ -87,7 +87,7 @@ impl Inbound {
     }
 
     /// The identifiers of messages that are durable, in ascending order: those whose repetition may be
-    /// answered at once.
+    /// acknowledged at once.
     pub(crate) fn durable_tags(&self, journal: &Journal) -> Vec<ReplyTag> {
         self.sorted(|at| journal.is_durable(at))
     }

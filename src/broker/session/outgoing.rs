@@ -31,7 +31,8 @@ impl Outgoing<'_> {
         journal: &mut Journal,
     ) -> (Delivery, CommitPoint) {
         let Self { queue, seq, message, options, redelivery_copy, mut after } = self;
-        // The time of a retained message does not tell how long its copy has waited for a bridge.
+        // Record no publication time for a bridge's copy of a retained message: it does not tell how long that
+        // waited.
         let as_queued =
             || redelivery_copy.as_ref().map_or(&options, |redelivery_copy| &redelivery_copy.options);
         let is_copy = options.retain && session.kind().is_bridge() && is_marked_as_copy(as_queued());
@@ -57,7 +58,7 @@ impl Outgoing<'_> {
             }
             after = after.and(session.qos2_stored_at);
         }
-        // QoS 2 needs no such guess: its row says whether the message was sent, and then it is `resent`.
+        // Set DUP on QoS 1 messages that may have been sent before. For QoS 2 the stored row tells, through `resent`.
         let repeated = own && seq < session.repeated_below && qos == Qos::AtLeastOnce;
         let (consumer, redeliveries) = redelivery_copy
             .as_ref()

@@ -28,11 +28,12 @@ impl Session {
         if row.connected {
             // The client was connected when the last run ended, so any of its messages may have been sent.
             session.restore_sent_below(tail);
-            // An idle gateway stores no time, so the end of that connection is unknown. The expiry interval
-            // starts now, so that it does not end early.
+            // Start the expiry interval now, so that it does not end early. The real end of the connection is
+            // unknown, since an idle gateway stores no time.
             session.disconnected = now;
         } else {
-            // The sequence numbers of messages that were never written are used again.
+            // Cap the mark at the tail, since the sequence numbers of messages that were never written are used
+            // again.
             session.restore_sent_below(row.sent_below.min(tail));
             session.disconnected = row.disconnected;
         }

@@ -143,7 +143,7 @@ fn take_owner(kind: u8, name: &[u8]) -> Result<Option<Owner>, BadRow> {
     Ok(Some(Owner { user: user.into(), by_token: kind == 2 }))
 }
 
-/// A subscription's terms as they are stored.
+/// A subscription's options as they are stored.
 pub(crate) fn encode_subscription(options: &SubscribeOptions, subscription_id: Option<u32>) -> Box<[u8]> {
     let handling = match options.retain_handling {
         RetainHandling::Send => 0u8,

@@ -150,7 +150,7 @@ pub(crate) struct Staged {
 
 /// Memory of one of a staged part's further topics, in bytes.
 fn topic_memory(topic: &str) -> u64 {
-    // Its place in a tree whose nodes may be half empty.
+    // Add 48 bytes for the topic's entry in a B-tree, whose nodes may be half empty.
     (heap_bytes(topic.len()) + 48) as u64
 }
 

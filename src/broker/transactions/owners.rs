@@ -84,7 +84,7 @@ impl Transactions {
         if owner.is_some() && owner != dispatcher.sessions[key].user() {
             return false;
         }
-        // The owner may always roll back, even after losing its rights.
+        // Let the owner always roll back, even after losing its rights.
         if owner.is_some() && !commit {
             return true;
         }

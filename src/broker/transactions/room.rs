@@ -141,7 +141,7 @@ fn check_room(
     fan_out::check(dispatcher, transaction.messages())?;
     let mut demand = check_each(dispatcher, transaction.messages(), origin, holds)?;
     if let Some(staged) = &transaction.staged {
-        // The samples meet the subscribers that have come since, and the disks of queues without limits.
+        // Check one sample for each staged topic too, for new subscribers and for the disks of queues without limits.
         check_each(dispatcher, staged.topics.iter(), origin, holds)?;
         staged.hold_queues(&dispatcher.groups, holds);
         demand.add_all(&staged.demand);

@@ -1,7 +1,7 @@
 //! Packs as dead letters, and their retry.
 //!
 //! The pack itself is the letter, so that no topic appears there which its publisher may not use. The ids of
-//! its rejected messages are not noted, so a retry brings exactly those.
+//! its rejected messages are not recorded, so a retry brings exactly those.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl Unpack {
         own_name: Option<Arc<str>>,
         now: Now,
     ) -> Result<(), OperateError> {
-        // The claims of a token are known only while its client is connected.
+        // Require the publisher to be connected: only then are the claims of its token known.
         let connected = |client| {
             let key = dispatcher.sessions.of_client(client);
             key.filter(|key| dispatcher.sessions[*key].conn().is_some()).ok_or(OperateError::PublisherOffline)

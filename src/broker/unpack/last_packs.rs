@@ -38,7 +38,7 @@ struct Waiting {
 
 impl LastPacks {
     /// Records a gateway's announcement that it stops packing, which `bridge` has received, in order to
-    /// answer it later. A repeated announcement replaces the earlier one.
+    /// send its receipt later. A repeated announcement replaces the earlier one.
     pub(super) fn add(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -56,7 +56,7 @@ impl LastPacks {
         }
     }
 
-    /// Forgets a gateway's unanswered announcement that it stops packing. Call it when an ordinary pack
+    /// Forgets a gateway's pending announcement that it stops packing. Call it when an ordinary pack
     /// arrives on its pack `topic`, which shows that it packs again.
     pub(super) fn remove(&mut self, topic: &str) {
         self.waiting.remove(topic);

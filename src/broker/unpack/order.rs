@@ -1,6 +1,6 @@
 //! Keeps the order of a gateway's queue when one of its packs is not done.
 //!
-//! A gateway has several packs in flight. If one is refused, those behind it must not come out first, even
+//! A gateway has several packs in flight. If one is rejected, those behind it must not come out first, even
 //! if they find room. Nothing of this is stored: after a restart a gateway resends from its oldest pack.
 
 use std::collections::BTreeMap;
@@ -28,8 +28,8 @@ pub(super) struct PackPosition {
     offset: u32,
 }
 
-/// For each queue of a connected gateway, the refused pack that must be resent first, and until when later
-/// packs are refused to keep the order.
+/// For each queue of a connected gateway, the rejected pack that must be resent first, and until when later packs
+/// are rejected to keep the order.
 #[derive(Debug, Default)]
 pub(super) struct Barriers(BTreeMap<Stream, (PackPosition, Mono)>);
 
@@ -50,18 +50,18 @@ impl PackPosition {
 }
 
 impl Barriers {
-    /// Has the later packs of the same queue refused until the refused pack at `position` comes again, for a
+    /// Has the later packs of the same queue rejected until the rejected pack at `position` comes again, for a
     /// limited time.
     pub(super) fn raise(&mut self, position: PackPosition, now: Mono) {
         if self.0.len() >= INTERRUPTED_PACKS_MAX {
-            // The barrier of the oldest connection goes, since that is most likely closed.
+            // Evict the barrier of the oldest connection, which is most likely closed.
             self.0.pop_first();
         }
         self.0.insert(position.stream, (position, now.plus_millis(BARRIER_MILLIS)));
     }
 
-    /// Whether the pack would overtake a refused one. The barrier ends when the refused pack is resent, or
-    /// its time is over.
+    /// Whether the pack would overtake a rejected one. The barrier ends when the rejected pack is resent, or its
+    /// time is over.
     pub(super) fn stops(&mut self, position: Option<&PackPosition>, pack: &Pack, now: Mono) -> bool {
         let Some(position) = position else { return false };
         let Some((refused, until)) = self.0.get(&position.stream) else { return false };

@@ -137,7 +137,7 @@ impl Pieces {
         if offset > len {
             return Ok(Added::Unusable("the pieces before it have expired or never arrived"));
         }
-        // A last piece that waits for room keeps the stored ones from expiring.
+        // Reset the idle time at each piece, so that the stored ones do not expire while the last waits for room.
         if let Some(message) = self.incomplete.get_mut(key) {
             message.touched = now;
         }
@@ -164,7 +164,7 @@ impl Pieces {
         dispatcher.journal.split_point();
         dispatcher.journal.delete(Space::Broker, row_key(message.queue));
         dispatcher.journal.delete_queue(message.queue);
-        // The last piece of another message may wait for room in the cache.
+        // Wake the waiting packs: the last piece of another message may wait for room in the cache.
         dispatcher.budget.make_room();
     }
 
@@ -175,7 +175,7 @@ impl Pieces {
             self.discard(dispatcher, &key);
         }
         if !self.incomplete.is_empty() {
-            // Cached pieces may have become evictable, so packs that wait for the cache try again.
+            // Wake the packs that wait for the cache, since cached pieces may have become evictable.
             dispatcher.budget.make_room();
             self.set_timer(dispatcher, now);
         }
@@ -247,7 +247,7 @@ impl Pieces {
         let payload = match cache {
             _ if offset == 0 => last.to_vec(),
             Some(cache) if !cache.is_loading => {
-                // A message whose destination is full must not keep the cache from other sites.
+                // Unpin the cache, so that a message whose destination is full does not keep it from other sites.
                 cache.pinned_until = now;
                 [&cache.bytes[..offset], last].concat()
             }
@@ -267,15 +267,15 @@ impl Pieces {
     /// Reserves room for a large message whose first piece has come, and creates its queue and row in the
     /// store. Idle incomplete messages may be discarded for it.
     fn begin(&mut self, dispatcher: &mut Dispatcher, key: &Key, now: Mono) -> Result<(), UnpackError> {
-        // A gateway has one incomplete message for each queue. Any others were left behind when it changed
-        // its address.
+        // Limit the incomplete messages of one pack topic. A gateway has one for each queue, and any others were
+        // left behind when it changed its address.
         let of_topic = || self.incomplete.iter().filter(|(other, _)| other.topic == key.topic);
         if of_topic().count() >= INCOMPLETE_PER_TOPIC_MAX
             && let Some((oldest, _)) = of_topic().min_by_key(|(_, message)| (message.touched, message.queue))
         {
             self.discard(dispatcher, &oldest.clone());
         }
-        // A site that went offline in the middle of a message gives up its room to one that is sending.
+        // Discard idle incomplete messages until the new one fits: their sites have gone offline midway.
         while !self.has_room_for(key, &dispatcher.limits) {
             let idle = self.idle_for(INCOMPLETE_IDLE_MILLIS, now);
             let why = "incomplete large messages have reached their storage limit";
@@ -361,7 +361,7 @@ impl Incomplete {
         self.len += bytes.len();
         let target = Target { queue: self.queue, seq: self.count, options: DeliveryOptions::default() };
         dispatcher.journal.enqueue(stored(bytes), Targets::from_elem(target, 1));
-        // While the cache is loading, a later page brings these bytes.
+        // Append to the cache unless it is still loading, in which case a later page brings these bytes.
         if let Some(cache) = self.cache.as_mut().filter(|cache| !cache.is_loading) {
             cache.bytes.extend_from_slice(bytes);
         }

@@ -1,4 +1,4 @@
-//! Packs that ask for a receipt. Their gateway keeps what is not taken, so nothing of them is held here, and
+//! Packs that ask for a receipt. Their gateway keeps what is not taken, so nothing of them is kept here, and
 //! they are acknowledged whatever the receipt says. Only one that nobody wants becomes a dead letter.
 //!
 //! A receipt has QoS 0, joins no queue, and leaves when all that came out of its pack is durable.
@@ -24,9 +24,9 @@ impl Unpack {
         pack: Pack,
         sequence: Sequence,
     ) -> Result<(), Unacknowledged> {
-        // An empty pack marked `last` says that the gateway stops packing. Over a bridge, its receipt waits
-        // until the gateway's retained values have left here. If the gateway is a client here, the messages
-        // that it sends singly follow its packs in any case.
+        // Delay the receipt for an empty `last` pack from a bridge, by which a gateway stops packing, until its
+        // retained values have left here. If the gateway is a client here, the messages that it sends singly
+        // follow its packs in any case.
         if let Some(bridge) = arrival.bridge(dispatcher)
             && sequence.last
             && pack.entries.is_empty()
@@ -72,8 +72,8 @@ impl Unpack {
                 }
                 Ok(Outcome::Taken(rejections.list))
             }
-            // The store is a moment behind. That delays all sites alike, and is not worth sending their packs
-            // over the uplinks again.
+            // Let the pack wait while the store is a moment behind. That delays all sites alike, and is not worth
+            // sending their packs over the uplinks again.
             Err(UnpackError::Busy) if arrival.may_wait != MayWait::No => Err(Unacknowledged::Waits),
             Err(UnpackError::Busy) if is_offered_again => {
                 Err(Unacknowledged::Refused(PublishOutcome::QuotaExceeded))
@@ -96,7 +96,8 @@ impl Unpack {
         sequence: Sequence,
         unwanted: &Unwanted,
     ) -> Outcome {
-        // The consumer may only be restarting, so the gateway keeps its messages for a while.
+        // Respond "not now" during `subscriber_wait`, so that the gateway keeps its messages: the consumer may be
+        // restarting.
         if self.waits_for_subscriber(&dispatcher.limits, arrival, head, unwanted) {
             let why = unwanted.explain();
             self.report(dispatcher, arrival, Some(&head.queue), (Cause::PackRejected, why.clone()).into());

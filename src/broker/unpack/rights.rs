@@ -9,7 +9,7 @@ use crate::router::Sink;
 
 /// The allowance for a message's topic and properties, on top of a payload of the largest size.
 const HEAD_BYTES_MAX: u64 = 16 << 10;
-/// A message may use at most one in this many bytes of the write-ahead log: a retained one is written twice.
+/// A message may use at most the write-ahead log divided by this number: a retained one is written twice.
 const WAL_PART: u64 = 4;
 
 /// The messages of a pack that may not be published.

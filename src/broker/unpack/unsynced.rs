@@ -37,7 +37,7 @@ impl Unsynced {
 
     /// Counts `bytes` of memory until all operations so far are durable, and has them written at once.
     pub(super) fn add(&mut self, journal: &mut Journal, bytes: u64) {
-        // Even an empty batch is ended then, and that calls `release`.
+        // Mark the batch as urgent, so that it ends even if it is empty, which calls `release`.
         journal.make_urgent();
         let at = journal.write_at_once();
         match self.0.back_mut() {

@@ -3,7 +3,7 @@
 //!
 //! With receipts the gateway keeps such a pack for `subscriber_wait` (`waits`). After that, or without
 //! receipts, it becomes a dead letter. Its retained values take effect then, because at a retry they could
-//! replace newer ones. Only their ids are noted, so a retry brings all the rest.
+//! replace newer ones. Only their ids are recorded, so a retry brings all the rest.
 //!
 //! A large message is judged when it is complete. Its stored pieces would expire, so all of it becomes dead
 //! letters then.
@@ -71,7 +71,7 @@ impl Unpack {
         unwanted: &Unwanted,
     ) -> Result<(), UnpackError> {
         if self.commit(dispatcher, arrival, head, &unwanted.values).is_some() {
-            // The other values wait for the disk, and follow when the pack is offered again.
+            // Report the store as busy: the other values follow when the pack is offered again.
             return Err(UnpackError::Busy);
         }
         let why = unwanted.explain();

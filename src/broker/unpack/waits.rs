@@ -54,8 +54,8 @@ impl Waits {
             return false;
         }
         let wait = self.0.entry(queue).or_insert(Wait { since: now, last: now, ran_out_on: None });
-        // Once run out, the wait stays so. A gateway names its own `subscriber_wait` only after a "not now"
-        // receipt, so the next pack may come with a longer one.
+        // Keep a wait expired once it has run out. A gateway names its own `subscriber_wait` only after a "not
+        // now" receipt, so the next pack may come with a longer one.
         let has_run_out = wait.ran_out_on.is_some() || now.millis_since(wait.since) >= wait_millis;
         wait.last = now;
         wait.ran_out_on = has_run_out.then(|| digest(topic));
@@ -73,8 +73,8 @@ impl Waits {
         let Some(wait) = self.0.get(&queue) else { return };
         let ends = match wait.ran_out_on {
             None => topics.next().is_some(),
-            // A topic that nobody ever wants, such as debug output, must not earn a new wait with each
-            // reading that has a consumer.
+            // End an expired wait only if it is stale or its own topic has a receiver. A topic that nobody ever
+            // wants, such as debug output, must not earn a new wait with each reading that has a consumer.
             Some(unwanted) => wait.is_old(now) || topics.any(|topic| digest(topic) == unwanted),
         };
         if ends {

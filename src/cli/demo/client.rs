@@ -84,7 +84,7 @@ pub async fn run(address: SocketAddr, mut client: impl Client, rate: Option<Publ
         if let Err(error) = connection(address, &mut client, &mut pacer, &mut out).await {
             tracing::debug!(%address, %error, "a simulated client lost its connection");
         }
-        // Not connected: what is due waits inside the client and writes nothing.
+        // Pause with jitter before reconnecting. Messages that fall due meanwhile are published afterwards.
         sleep(Duration::from_millis(jitter.between(PAUSE_MILLIS.start, PAUSE_MILLIS.end - 1))).await;
     }
 }

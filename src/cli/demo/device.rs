@@ -120,7 +120,7 @@ impl Device {
     }
 
     fn acknowledged(&mut self, id: PacketId) {
-        // A stray acknowledgement is ignored.
+        // Look up the packet ID among the messages in flight. A PUBACK for any other ID is ignored.
         if let Some(place) = self.inflight.iter().position(|(inflight, _)| *inflight == id) {
             if let Some((_, number)) = self.inflight.remove(place) {
                 self.checker.lock().acknowledge(self.index, number);

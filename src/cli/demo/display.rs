@@ -1,4 +1,4 @@
-//! Where the demo is shown: a picture that is drawn again and again on a terminal that holds it, lines
+//! Where the demo is shown: a picture that is drawn again and again on a terminal that is large enough, lines
 //! elsewhere, and a table at the end.
 
 use std::fmt::Write as _;
@@ -111,7 +111,7 @@ fn write(text: &str) {
     let _reader_is_gone = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// Columns and rows of the terminal; if unknown, the smallest size that holds the picture.
+/// Columns and rows of the terminal; if unknown, the smallest size that fits the picture.
 fn size() -> (usize, usize) {
     match rustix::termios::tcgetwinsize(std::io::stdout()) {
         Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
@@ -126,7 +126,7 @@ fn fits_picture(size: (usize, usize)) -> bool {
 
 /// How far the demo is, with a bar for what waits.
 fn line(elapsed: Duration, tally: &Tally, waiting: Option<u64>, messages: u64) -> String {
-    // Half of all messages wait at the most.
+    // Scale the backlog bar to half of all messages, which is the most that can be queued.
     let bar = (waiting.unwrap_or(0) * BAR_COLUMNS * 2).div_ceil(messages.max(1)).min(BAR_COLUMNS);
     let waiting = waiting.map_or_else(|| "gateway down".to_owned(), |waiting| format!("waiting {waiting}"));
     let elapsed = elapsed.as_secs_f64();

@@ -56,7 +56,7 @@ impl Drop for Folder {
         if self.keep {
             return;
         }
-        // A process that was just killed may still finish a write.
+        // Retry the removal: a broker that was just killed may still finish a write in the folder.
         let removed = (0..REMOVALS_MAX).find_map(|_| std::fs::remove_dir_all(&self.path).ok());
         if removed.is_none() {
             eprintln!("the demo's folder {} could not be removed", self.path.display());

@@ -115,10 +115,10 @@ impl Picture {
         self.samples.push((elapsed.as_secs_f64(), self.waiting));
     }
 
-    /// Notes what was done, and returns the sentence for it.
+    /// Records the event, and returns the sentence for it.
     pub fn event(&mut self, elapsed: Duration, event: Event) -> &str {
         let messages = match event {
-            // What the gateway has not acknowledged is still with the devices, which send it again.
+            // Count only acknowledged messages that have not arrived: the devices resend all others.
             Event::Killed => self.tally.missing,
             _ => self.waiting.unwrap_or(0),
         };
@@ -192,7 +192,7 @@ impl Picture {
         let mut heights: Vec<Option<Option<u64>>> = vec![None; columns];
         for (at, waiting) in &self.samples {
             let column = &mut heights[column_of(*at)];
-            // A single sample with the gateway down marks its whole column, so a short downtime is visible.
+            // Keep the column's largest backlog, or "down" if any sample is, so that a short downtime shows.
             *column =
                 Some(column.map_or(*waiting, |known| known.and_then(|known| waiting.map(|w| w.max(known)))));
         }

@@ -128,7 +128,7 @@ impl Broker {
     /// Fetches the status from the admin interface.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// When it does not respond.
     pub async fn status(&mut self) -> anyhow::Result<Status> {
         self.sample_memory();
         let text = self.ask("/status").await?;
@@ -199,7 +199,7 @@ fn read_tail(path: &Path) -> io::Result<Vec<u8>> {
 pub(crate) fn free_addresses<const N: usize>() -> anyhow::Result<[SocketAddr; N]> {
     let mut addresses = [SocketAddr::from((Ipv4Addr::LOCALHOST, 0)); N];
     let mut found = 0;
-    // Concurrent demos start at different ports.
+    // Derive the first port to try from the process ID, so that concurrent demos do not collide.
     let start = u16::try_from(std::process::id().wrapping_mul(7) % u32::from(PORTS_MAX)).unwrap_or(0);
     for step in 0..PORTS_MAX {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, PORT_FIRST + (start + step) % PORTS_MAX));

@@ -63,7 +63,7 @@ impl Drop for Proxy {
 }
 
 async fn accept(listener: TcpListener, target: SocketAddr, up: watch::Receiver<bool>) {
-    // Dropping the set aborts the connections, so they end with this task.
+    // Keep the connection tasks in a `JoinSet`, which aborts them when this task ends.
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -83,7 +83,7 @@ async fn forward(mut near: TcpStream, target: SocketAddr, mut up: watch::Receive
     let Ok(mut far) = TcpStream::connect(target).await else {
         return;
     };
-    // Nagle's delay would be the proxy's, not the link's.
+    // Disable Nagle's algorithm on both sockets, so that the proxy adds no delay of its own.
     let _best_effort = (near.set_nodelay(true), far.set_nodelay(true));
     tokio::select! {
         _ = tokio::io::copy_bidirectional(&mut near, &mut far) => return,

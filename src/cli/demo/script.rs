@@ -166,7 +166,7 @@ impl Stage {
     }
 
     /// Waits briefly for the gateway's queue to empty. The central broker's last acknowledgements are still
-    /// on their way when every message has arrived.
+    /// in flight when every message has arrived.
     async fn wait_until_empty(&mut self) -> anyhow::Result<()> {
         let end = Instant::now() + DOWN;
         while self.queued() != Some(0) && Instant::now() < end {
@@ -201,7 +201,7 @@ impl Stage {
         self.latest = None;
         self.show();
         self.screen.event(Event::Killed);
-        // Long enough to be seen.
+        // Keep the gateway down long enough for the user to see it in the picture.
         let end = Instant::now() + DOWN;
         while Instant::now() < end {
             self.show();
@@ -227,7 +227,7 @@ impl Stage {
     async fn finish(mut self, args: &DemoArgs) -> anyhow::Result<Outcome> {
         self.add_written().await;
         let peak_memory = self.gateway.peak_memory();
-        // Stopped first, so that the counts are final.
+        // Stop the simulated clients first, so that the counts are final.
         self.clients.shutdown().await;
         self.gateway.kill().await.context("stopping the gateway")?;
         self.datacenter.kill().await.context("stopping the central broker")?;

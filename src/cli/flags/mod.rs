@@ -1,5 +1,5 @@
 //! No flag is ignored in silence. A command that changes something refuses a flag that it does not use, before
-//! it does anything. One that only reads prints a warning, and keeps its answer and exit code.
+//! it does anything. One that only reads prints a warning, and keeps its output and exit code.
 //!
 //! clap accepts more flags than a command uses, since commands share groups of them. So a flag counts as unused
 //! unless `commands` lists it, and a command that is not listed there takes no flag at all.

@@ -17,7 +17,7 @@ use crate::{SettingsArgs, lookup};
 /// # Errors
 /// In that case, for a command that deletes.
 pub(super) fn check(asked: &SettingsArgs, effect: Effect) -> Result<(), SettingsError> {
-    // A pipe can be read only once, and the command needs it.
+    // Check only a regular file: a pipe can be read only once, and the command itself needs to read it.
     let Some(named) = asked.config.as_ref().filter(|file| file.is_file()) else { return Ok(()) };
     let Some((folder, running)) = in_default_place(asked) else { return Ok(()) };
     if is_same_file(named, &running) {

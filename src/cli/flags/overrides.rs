@@ -78,7 +78,8 @@ fn unused<T: PartialEq>(
     let outcome_without =
         |flags: &[Override<'_>]| without(asked, flags).load().ok().map(|loaded| outcome(&loaded.settings));
     let with_all = outcome_without(&[]);
-    // The keys of a new bridge load only together, so all flags are left out at once first.
+    // First try without all these flags at once, since the keys of a new bridge load only together. If that
+    // changes the outcome, test each flag alone.
     if outcome_without(&flags) != with_all {
         flags.retain(|flag| outcome_without(&[*flag]) == with_all);
     }

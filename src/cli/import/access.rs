@@ -82,17 +82,17 @@ impl Policy {
         if by_certificate {
             table.set("allow_anonymous", false, "each client is named by its certificate");
         } else if policy.anonymous && is_remote && !asks_certificate {
-            // `listener 1883` with `allow_anonymous true`: tidegate wants explicit consent for that.
+            // Write the explicit consent that tidegate requires for anonymous clients from the network.
             table.set("allow_anonymous_remote", ANYONE_MAY_CONNECT, "");
         } else if policy.anonymous {
             table.set("allow_anonymous", true, "");
         } else if !policy.by_password {
-            // A bare `listener 1883`, as written for Mosquitto 1.x, admits nobody since 2.0.
+            // Handle a listener without any login, as written for Mosquitto 1.x: since 2.0 it admits nobody.
             let what = "no client could connect: add a password_file, or allow_anonymous true";
             if !self.tolerates_closed {
                 return Err(what.into());
             }
-            // There is one password file, whose users this listener would admit too.
+            // Leave the listener out: the single password file would let other listeners' users in here.
             if self.has_passwords {
                 return Err(ListenerError::harmless(what));
             }
@@ -124,10 +124,10 @@ impl Policy {
         if anonymous || !needs_empty_password_file {
             return;
         }
-        // The imported users stay locked out too: the listeners may have been left out because a plugin that
-        // restricted these users is missing.
+        // Choose an empty password file that locks out the imported users too: the listeners may have been left
+        // out because a plugin that restricted these users is missing.
         let name = if self.has_passwords { NO_USERS_NAME } else { PASSWORDS_NAME };
-        // Without an output folder the file is not written, and the broker does not start until it exists.
+        // Add the empty file to the output. Without an output folder, the user must create it before the start.
         let _unwritten = draft.secret(name, NO_USERS);
         draft.access.set("password_file", name, "");
         if draft.target == Target::Memory {
@@ -277,7 +277,7 @@ impl<'a> Access<'a, '_> {
 
     /// Imports the password file that the line `chosen` names, and sets `access.password_file`.
     fn passwords(&mut self, chosen: Option<&Line>) {
-        // Every `password_file` line needs an outcome in the report, also one that is not used.
+        // Give every `password_file` line an outcome in the report, also one that is not used.
         for line in self.source.access_sections().filter_map(|section| section.get("password_file")) {
             match chosen.is_some_and(|chosen| chosen.value == line.value) {
                 true => self.report.carried(line.id, ""),
@@ -290,7 +290,7 @@ impl<'a> Access<'a, '_> {
             return;
         };
         let converted = passwords::convert(&name, &text, self.report);
-        // An Argon2 hash names the memory that checking it needs, which can exceed the default limit.
+        // Raise `access.hash_memory_max` if verifying an Argon2 hash needs more memory than its default.
         if converted.memory > HASH_MEMORY_BYTES_DEFAULT {
             let memory = Size(converted.memory.next_multiple_of(1 << 20)).to_string();
             self.draft.access.set(
@@ -300,7 +300,7 @@ impl<'a> Access<'a, '_> {
             );
         }
         let file = match self.draft.target {
-            // tidegate reads Mosquitto's format, so a file without bad lines is used where it is.
+            // Use the original file in place if it has no invalid lines: tidegate reads Mosquitto's format.
             Target::Text | Target::Memory if converted.is_whole => Some(name),
             _ => self.draft.converted(PASSWORDS_NAME, &name, &converted.lines),
         };

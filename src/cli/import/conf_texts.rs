@@ -22,7 +22,7 @@ use super::error::ReadError;
 #[derive(Default)]
 pub(crate) struct ConfTexts(Mutex<BTreeMap<PathBuf, String>>);
 
-/// The files of this machine for one load, with [`ConfTexts`] in place of those that are closed.
+/// The files of this machine for one load, with [`ConfTexts`] in place of those that this user may not read.
 pub(super) struct Reader<'a> {
     texts: &'a ConfTexts,
     /// The last good texts that are read in place of their files.
@@ -71,7 +71,7 @@ impl Reader<'_> {
         (self.config.take(), self.access.take())
     }
 
-    /// The text of a file of the configuration, or else its former text if it is closed.
+    /// The text of a file of the configuration, or else its former text if reading it is denied.
     fn read_or_recall(&self, path: &Path) -> Result<String, ReadError> {
         match Disk.read(path) {
             Ok(text) => {

@@ -20,7 +20,7 @@ impl Listener<'_> {
         }
 
         let Some(line) = self.get("accept_protocol_versions") else { return Ok(()) };
-        // Mosquitto ignores any other word.
+        // Look only for the known protocol levels in the list: Mosquitto ignores any other word.
         let is_listed =
             |level: &i64| line.value.split([',', ' ', '\t']).any(|word| word == level.to_string());
         let levels: toml_edit::Array = MQTT_LEVELS.into_iter().filter(is_listed).collect();

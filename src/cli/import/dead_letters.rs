@@ -45,7 +45,7 @@ pub(super) fn exempt_in_settings(loaded: &mut Loaded) {
     if &*def.name == DEAD_LETTERS {
         defs[at] = def;
     } else if def.limits != before {
-        // Unlike a plain name, a pattern does not create the queue, and lets an operator delete it.
+        // Name the exemption by a pattern: a plain name would create the queue, and forbid deleting it.
         def.name = format!("{DEAD_LETTERS}*").into();
         defs.insert(at, def);
     }

@@ -35,7 +35,7 @@ fn leave_out_dashboards(source: &mut Source, report: &mut Report) {
     let is_dashboard = |listener: &Section| {
         listener.head.is_some() && listener.get("protocol").is_some_and(|line| line.value == "http_api")
     };
-    // With no listener left, the default one would open, and admit anonymous clients.
+    // Keep the dashboards if no other listener opens: the default one would, and admit anonymous clients.
     if !source.listeners.iter().any(|listener| listener.opens() && !is_dashboard(listener)) {
         return;
     }
@@ -85,7 +85,8 @@ fn replace(
                 report.lost(line.id, "move it behind a `listener` line");
                 continue;
             }
-            // `plugin_use` applies to one listener even without `per_listener_settings`.
+            // Give each listener its own access options: `plugin_use` is per listener even without
+            // `per_listener_settings`.
             source.give_access_to_listeners(report);
         }
         let sections: Vec<&mut Section> = match listener {

@@ -66,7 +66,7 @@ pub(super) fn sizes(
         }
         None => {}
     }
-    // A generous line never undercuts the size that the other line asks for.
+    // Ignore an oversized ("generous") limit where it would undercut the size that the other line gives.
     let generous_bytes = kept_bytes.unwrap_or(GENEROUS_BYTES);
     if let Some(other) = payload.filter(|limit| limit.bytes >= generous_bytes && !limit.is_generous())
         && let Some(generous) = packet.take_if(|limit| limit.is_generous())

@@ -246,7 +246,7 @@ impl Reader<'_> {
     ) -> Result<(), ImportError> {
         let (option, value) = text.split_once([' ', '\t']).unwrap_or((text, ""));
         let id = self.report.line(place, &value::shown(option));
-        // An invisible character, as in pasted text, makes a value differ from what the editor shows.
+        // Report invisible characters in the value, as from pasted text: the editor does not show them.
         if let Some(unseen) = text::unseen(value) {
             self.report.differs(id, unseen);
         }
@@ -283,7 +283,7 @@ impl Reader<'_> {
             None => "Mosquitto has no such option; remove the line".into(),
         };
         let text = text::deceptive(option).map_or(text.clone(), |unseen| format!("{text}; {unseen}"));
-        // Mosquitto does not start either, and the line may be meant to protect something.
+        // Make the unknown option fatal, as Mosquitto does: the line may be meant to protect something.
         self.report.lost(id, text);
     }
 
@@ -305,7 +305,7 @@ impl Reader<'_> {
             place: format!("{place}: include_dir"),
             what: format!("{}: {what}", folder.display()),
         })?;
-        // `include_dir` may name the folder of the main file, or one folder twice.
+        // Set aside files that were already read: `include_dir` may name the main file's folder, or one twice.
         let (already_read, included): (Vec<_>, Vec<_>) =
             in_order(names).into_iter().partition(|path| self.read.contains(path));
         let mut text = match included.len() {
@@ -330,7 +330,7 @@ impl Reader<'_> {
         match (scope, line.name) {
             (_, "per_listener_settings") => {
                 match value::boolean(&line.value) {
-                    // The earlier access lines were filed as common ones, and would now protect no listener.
+                    // Reject it after access lines: those were stored as common ones, and would protect no listener.
                     Ok(true) if !source.security.lines.is_empty() => {
                         self.report.lost(line.id, "move it before all other lines about access");
                     }
@@ -350,7 +350,7 @@ impl Reader<'_> {
                 source.bridges.push(Section::of(line));
                 current.bridge = Some(source.bridges.len() - 1);
             }
-            // These two always configure the default listener, even after a `listener` line.
+            // Apply these two options to the default listener, even after a `listener` line, as Mosquitto does.
             (_, "port" | "bind_address") => {
                 let at = source.default_listener();
                 current.listener = Some(at);
@@ -454,7 +454,7 @@ fn in_order(names: Vec<PathBuf>) -> Vec<PathBuf> {
         .into_iter()
         .filter(|path| path.extension().is_some_and(|extension| extension == "conf"))
         .collect();
-    // Mosquitto compares letter by letter, first in upper case and then as written. So `_`, which lies
+    // Build Mosquitto's sort key: letter by letter, first in upper case and then as written. So `_`, which lies
     // between the cases in ASCII, sorts after all letters.
     let key = |path: &PathBuf| -> Vec<(u8, u8)> {
         let name = path.file_name().unwrap_or_default().as_bytes();

@@ -45,7 +45,7 @@ pub(crate) fn integer(text: &str) -> Result<i64, ValueError> {
     };
     let hexadecimal = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X"));
     let parsed = match (hexadecimal, digits.strip_prefix('0')) {
-        // Rust's parsers would accept another sign here, as in `--1` or `0x-1`.
+        // Reject a second sign, as in `--1` or `0x-1`, which Rust's integer parsers would accept.
         _ if digits.starts_with(['+', '-']) => None,
         (Some(rest), _) if rest.starts_with(['+', '-']) => None,
         (Some(rest), _) => i64::from_str_radix(rest, 16).ok(),

@@ -1,4 +1,4 @@
-//! Refuses a new store that its configuration makes too large for its disk.
+//! Rejects a new store that its configuration makes too large for its disk.
 //!
 //! A file keeps the sizes that it was made with, so lowering them afterwards would not bring the space back.
 

@@ -55,7 +55,7 @@ fn data_folder(settings: &Settings, account: &Account) -> Result<(), LinkError> 
         let _fat_has_no_modes = fchmod(&folder, Mode::from_raw_mode(FOLDER_MODE));
     }
     let store = settings.store_path.file_name().unwrap_or_default();
-    // The lock shows a running gateway. It stays the owner, or it could not open the store at its next start.
+    // Keep the owner if a running gateway has locked the store, or it could not open it at its next start.
     if plain_file(&folder, store).is_some_and(|file| file.try_lock().is_err()) {
         return Ok(());
     }
@@ -103,7 +103,7 @@ fn plain_file(folder: &OwnedFd, name: &OsStr) -> Option<File> {
 }
 
 fn give(opened: &OwnedFd, account: &Account) -> Result<(), LinkError> {
-    // To set the same owner again would write to the flash at each start.
+    // Change the owner only if it differs, to avoid a write to the flash at each start.
     if rustix::fs::fstat(opened)?.st_uid != account.uid.as_raw() {
         fchown(opened, Some(account.uid), Some(account.gid))?;
     }

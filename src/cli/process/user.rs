@@ -65,7 +65,7 @@ pub(crate) fn refuse_links(loaded: &Loaded) -> anyhow::Result<()> {
     let settings = &loaded.settings;
     let paths = match loaded.mosquitto_conf {
         Some(_) => [store_paths(&settings.data_dir), other_paths(settings)].concat(),
-        // A tidegate.toml names the folder itself, so only what lies in the folder is in doubt.
+        // For a tidegate.toml, check only the links inside the data folder: the file names that folder itself.
         None => settings.data_dir.canonicalize().map(|folder| store_paths(&folder)).unwrap_or_default(),
     };
     for path in paths {

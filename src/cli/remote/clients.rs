@@ -17,7 +17,7 @@ use super::via_upstream::{AdminClient, RemoteArgs};
 use crate::advice::Advice;
 use crate::output::{Screen, show, show_json, show_with_verdict};
 
-/// The most clients that a remote gateway is asked for: its answer has at most 64 KiB.
+/// The most clients that a remote gateway is asked for: its response has at most 64 KiB.
 const REMOTE_CLIENTS_MAX: usize = 50;
 /// Bytes of a client identifier or a user name that are shown.
 const NAME_BYTES_MAX: usize = 400;
@@ -93,7 +93,7 @@ pub(crate) fn label(id: &str, header: Option<&str>) -> String {
     header.map_or_else(|| id.to_owned(), |header| format!("{id} ({header})"))
 }
 
-/// A line for each STOMP client that holds messages or has an open transaction.
+/// A line for each STOMP client that has messages in flight or has an open transaction.
 fn unfinished_work(clients: &[Client]) -> String {
     let is_busy = |client: &&Client| {
         client.protocol.as_deref() == Some("STOMP") && client.under_way + client.transactions > 0
@@ -186,7 +186,7 @@ fn row(client: &Client, now: u64) -> [String; 7] {
     let silent_ms = client.last_ms.or_else(|| client.away_since.map(|since| now.saturating_sub(since)));
     let last_seen = match silent_ms.map(|millis| millis / 1000) {
         None => "-".to_owned(),
-        // The gateway notes the time of a packet only to the second.
+        // Show up to 1 s as "now": the gateway records the time of a packet only to the second.
         Some(0..=1) => "now".to_owned(),
         Some(seconds) => format!("{} ago", span(seconds)),
     };

@@ -88,7 +88,7 @@ pub fn fleet(args: &FleetArgs) -> anyhow::Result<ExitCode> {
             None => once(config, args).await,
         }
     });
-    // A name lookup that hangs is not waited for.
+    // Shut the runtime down without waiting, since a DNS lookup may hang.
     runtime.shutdown_background();
     done
 }
@@ -150,7 +150,7 @@ impl Login<'_> {
         let config = LinkConfig {
             name: "fleet".into(),
             addresses: self.addresses()?,
-            // Every broker sends its retained reports to each new subscriber, so failing over loses nothing.
+            // Treat the URLs as one cluster: each broker sends the retained reports, so a failover loses nothing.
             standbys: Standbys::Cluster,
             down_after_millis: 0,
             gateway_id: client_id.clone(),
@@ -188,7 +188,7 @@ async fn once(config: LinkConfig, args: &FleetArgs) -> anyhow::Result<ExitCode> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// Collects the gateways' retained reports from the first central broker that answers. `brokers` is the
+/// Collects the gateways' retained reports from the first central broker that responds. `brokers` is the
 /// number of addresses that may be tried.
 async fn gather(subscriber: &mut Subscriber, brokers: u32) -> anyhow::Result<Table> {
     let mut table = Table::default();
@@ -202,7 +202,7 @@ async fn gather(subscriber: &mut Subscriber, brokers: u32) -> anyhow::Result<Tab
         let link = subscriber.status.snapshot();
         if link.connected_since.is_none() {
             quiet_since = Instant::now();
-            // The first broker is retried before each failover, so the limits grow with their number.
+            // Scale the limits by the number of brokers: the first one is retried before each failover.
             if began.elapsed() > LOGIN_TIMEOUT * brokers
                 || link.counters.failures >= FAILURES_MAX * u64::from(brokers)
             {

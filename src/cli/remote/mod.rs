@@ -39,7 +39,7 @@ pub(crate) fn omissions(body: &str) -> String {
     let mut parts = Vec::new();
     for (path, count) in omitted(body) {
         let list = match path.rsplit('.').next().unwrap_or_default() {
-            // No screen shows it.
+            // Do not mention a cut `history` list, which no command displays.
             "history" => continue,
             "refused" => "rejections",
             "links" => "connections of bridges",

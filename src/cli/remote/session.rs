@@ -113,7 +113,7 @@ fn end(socket: &Path, name: &str, yes: bool, json: bool) -> anyhow::Result<ExitC
         }
     }
 
-    // Whoever has agreed to lose messages also loses those that arrive meanwhile. Nobody else loses any.
+    // Delete unconditionally only if the user has agreed to lose messages, including those that arrive meanwhile.
     let has_agreed = yes || (count > 0 && !found.connected);
     let body = client::delete(socket, &if has_agreed { path } else { format!("{path}?seen=0") });
     let body = body.map_err(|error| told("the session was not deleted", error))?;
@@ -135,7 +135,7 @@ fn loss(client: &str, count: u64, own: u64) -> String {
     }
 }
 
-/// If the gateway refused the request, puts `what` before its reason.
+/// If the gateway rejected the request, puts `what` before its reason.
 fn told(what: &str, error: client::ClientError) -> anyhow::Error {
     match error {
         client::ClientError::Refused { .. } => anyhow::anyhow!("{what}: {}", error.sentence()),

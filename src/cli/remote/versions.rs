@@ -1,8 +1,8 @@
 //! Tells the user when the gateway has another version than this command.
 //!
-//! A command supports only a gateway of its own version, and never adapts to another. It does not refuse one
+//! A command supports only a gateway of its own version, and never adapts to another. It does not reject one
 //! either: versions can differ for weeks after an upgrade, and backups and alerts must go on meanwhile. That is
-//! safe, because a gateway refuses a changing request with input that it does not know.
+//! safe, because a gateway rejects a changing request with input that it does not know.
 
 use std::sync::OnceLock;
 
@@ -31,7 +31,7 @@ pub(crate) fn remember(admin: &AdminClient) {
 
 /// The line for a command that has failed with `error` at a gateway of another version.
 pub(crate) fn explain(error: &anyhow::Error) -> Option<String> {
-    // A gateway that has not answered would not answer a second request either.
+    // Do not ask for the version after an I/O error: the gateway would not respond a second time either.
     if matches!(error.downcast_ref(), Some(ClientError::Io(_))) {
         return None;
     }
@@ -55,7 +55,7 @@ impl Version {
         let own_number = env!("CARGO_PKG_VERSION");
         let (running, own) = match (self.commit.as_deref(), crate::COMMIT) {
             _ if self.version != own_number => (self.version.clone(), own_number),
-            // Builds between two releases share a number.
+            // Compare the commits too, since builds between two releases share a version number.
             (Some(commit), Some(own)) if commit != own => (version(own_number, Some(commit)), crate::VERSION),
             _ => return None,
         };

@@ -127,7 +127,7 @@ impl AdminClient {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let answer = runtime.block_on(gateway.get(path, &random_id()));
-        // A name lookup that hangs is not waited for.
+        // Shut the runtime down without waiting, since a DNS lookup may hang.
         runtime.shutdown_background();
         match answer {
             Ok((OK, body)) => Ok(body),

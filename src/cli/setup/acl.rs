@@ -99,7 +99,7 @@ fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanatio
         notes.push("there is no access.acl_file, so no ACL restricts clients".to_owned());
     }
     let rules = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
-    // Whoever may read the ACL but not the password file still gets its answer.
+    // Add a hint on login obstacles only if the password file is readable: the ACL's verdict does not need it.
     if let Some(user) = user
         && let Ok(access) = settings.read_access()
         && let Some(obstacle) = LoginObstacle::find(&Operators::of(&access), user)

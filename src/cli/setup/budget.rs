@@ -65,7 +65,7 @@ fn readings(links: &[LinkConfig], bytes: u64) -> u64 {
     let Some(pack) = links.first().and_then(|link| link.pack.as_ref()) else { return bytes / PLAIN_BYTES };
     let pack_bytes = PACK_BYTES + if pack.receipts { RECEIPT_BYTES } else { 0 };
     let packs_max = DAY_MILLIS / pack.within_millis.max(1) * links.len() as u64;
-    // Rare readings get a pack each. Frequent ones share one pack for each `within`.
+    // Take the larger count: one pack for each reading, or one shared pack for each `pack.within`.
     (bytes / (pack_bytes + PACKED_BYTES)).max(bytes.saturating_sub(packs_max * pack_bytes) / PACKED_BYTES)
 }
 

@@ -9,7 +9,7 @@ use super::service::Unit;
 
 pub(super) fn warnings(loaded: &Loaded, unit: &Unit) -> Vec<String> {
     let mut files = named_files(&loaded.settings);
-    // Any other configuration may be a draft, which is checked before it is installed.
+    // Add the configuration files only if the unit starts them: any other may be a draft, not yet installed.
     if loaded.files.first().is_some_and(|main| unit.starts(main)) {
         files.extend(&loaded.files);
     }

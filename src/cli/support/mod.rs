@@ -123,7 +123,7 @@ fn header(bytes: usize, at: u64) -> tar::Header {
 fn censor(settings: &SettingsArgs) -> Censor {
     let typed = settings.set.iter().filter_map(|flag| flag.split_once('='));
     let typed = typed.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    // Earlier lines of the journal may have a user name that is a token.
+    // Treat bridge user names that are tokens as secrets: earlier lines of the journal may contain them.
     let bridges = settings.load().map(|loaded| loaded.settings.bridges).unwrap_or_default();
     let tokens = bridges.iter().filter_map(|bridge| {
         Some((format!("token of {}", bridge.name), tidegate_bridge::secret_username(bridge)?.to_owned()))

@@ -110,7 +110,7 @@ impl App {
         self.snapshot = snapshot;
     }
 
-    /// Shows a note below the list until the next key.
+    /// Shows a notice below the list until the next key.
     pub fn note(&mut self, text: String) {
         self.note = text;
     }
@@ -235,7 +235,7 @@ impl App {
         }
         let find = self.find.to_lowercase();
         let mut rows = rows(&self.snapshot);
-        // The gateway has filtered the clients already, by user name as well as by client ID.
+        // Filter by the search text, except clients: the gateway has filtered those, by user name too.
         if self.view != View::Devices {
             rows.retain(|row| row.subject.to_lowercase().contains(&find));
         }
@@ -269,7 +269,7 @@ impl App {
             shown.truncate(lines);
             return shown;
         }
-        // On a small terminal, the last figures give way to a row of the list.
+        // Limit the header's lines, so that a small terminal still shows one row of the list.
         let header_max = lines.saturating_sub(OTHER_LINES + 1).max(1);
         let mut screen: Vec<Line> = self.header(columns).into_iter().take(header_max).map(plain).collect();
         let rows_max = lines.saturating_sub(screen.len() + OTHER_LINES).max(1);
@@ -302,7 +302,7 @@ impl App {
         tabs.collect()
     }
 
-    /// The headings and up to `rows_max` rows, scrolled so that the selected row and its remark end within
+    /// The headings and up to `rows_max` rows, scrolled so that the selected row and its warning end within
     /// `lines_max`.
     fn list(&self, width: usize, rows_max: usize, lines_max: usize) -> Vec<Line> {
         let columns = self.view.columns();

@@ -73,12 +73,12 @@ pub fn top(args: &TopArgs) -> anyhow::Result<ExitCode> {
     let advice = Advice::new(&args.local.settings(), &admin);
     let mut source = Source::new(admin, advice);
     let mut app = App::new(args.view);
-    // Fails before the terminal is changed if no gateway runs.
+    // Fetch the first snapshot now, so that the command fails before raw mode if no gateway runs.
     app.take(source.snapshot(&app.query(ONCE_ROWS))?);
     if args.once || !terminal::is_interactive() {
         std::thread::sleep(ONCE_INTERVAL);
         app.take(source.snapshot(&app.query(ONCE_ROWS))?);
-        // Two lines of figures may wrap. An empty line, the headings and the count of further rows follow.
+        // Reserve 5 lines: two for wrapped figures, an empty one, the headings and the count of further rows.
         let room = |screen: Screen| screen.lines.saturating_sub(app.header(screen.columns).len() + 5);
         let rows = Screen::stdout().map_or(ONCE_ROWS, |screen| room(screen).clamp(1, ONCE_ROWS));
         show(&app.once(rows))?;

@@ -115,7 +115,7 @@ impl RateWindow {
             written: overview.process.written_bytes,
         };
 
-        // The gateway has restarted, so its counters were reset.
+        // Discard the samples if the CPU time or the clock went back: a restart has reset the counters.
         if self.0.back().is_some_and(|last| last.cpu_ms > now.cpu_ms || last.at > now.at) {
             self.0.clear();
         }
@@ -191,7 +191,7 @@ impl Source {
     /// Fetches a snapshot.
     ///
     /// # Errors
-    /// When the gateway does not answer.
+    /// When the gateway does not respond.
     pub fn snapshot(&mut self, query: &SnapshotQuery) -> anyhow::Result<Snapshot> {
         let (overview, unlisted_links) = self.get_list::<Overview>("/api/v1/overview?history=0", "links")?;
         let (list, unlisted) = match query.view {
@@ -209,7 +209,7 @@ impl Source {
                 let unlisted = total.unwrap_or(0).saturating_sub(clients.len() as u64);
                 (List::Devices(clients), unlisted)
             }
-            // A remote gateway is asked again and again over its uplink, so it shows only its largest queues.
+            // Fetch fewer queues from a remote gateway, since each refresh crosses its uplink.
             View::Queues => {
                 let most =
                     if matches!(self.admin, AdminClient::Remote(_)) { QUEUES_SHOWN_MAX } else { QUEUES_MAX };

@@ -108,7 +108,8 @@ impl Terminal {
             let began = Instant::now();
             match stdin().lock().read(&mut bytes) {
                 Ok(0) if began.elapsed() < Duration::from_millis(20) => {
-                    // The read did not block: the terminal has hung up, and the next draw fails.
+                    // Sleep if the read did not block, to avoid spinning: the terminal has hung up, so the next
+                    // draw fails.
                     std::thread::sleep(Duration::from_millis(100));
                 }
                 Ok(0) => {}
@@ -128,7 +129,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // Errors mean that the terminal has hung up.
+        // Restore the screen and the modes, ignoring errors: they mean that the terminal has hung up.
         let _gone = write(LEAVE);
         let _gone = tcsetattr(stdin(), OptionalActions::Drain, &self.before);
     }
@@ -162,7 +163,7 @@ fn write(text: &str) -> io::Result<()> {
 fn await_signals() -> Arc<AtomicBool> {
     let is_stopped = Arc::new(AtomicBool::new(false));
     let told = Arc::clone(&is_stopped);
-    // Without the thread a signal ends the process as it ends any other.
+    // Wait for the signals on a thread. If it cannot be spawned, they end the process in the default way.
     let _no_thread = std::thread::Builder::new().name("signals".into()).spawn(move || {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
         runtime.block_on(async {

@@ -294,7 +294,7 @@ fn about_link(link: &LinkView, overview: &Overview) -> String {
 
 /// The action of the key `d` or `r` on a row, and its confirmation prompt.
 pub fn action(snapshot: &Snapshot, subject: &str, key: char) -> Option<(TopAction, String)> {
-    // The count must stay in view on a line of 80 columns.
+    // Shorten the name, so that the prompt's message count stays in view on a line of 80 columns.
     let shown = cut_middle(&plain(subject, 200), 22);
     match (&snapshot.list, key) {
         (List::Devices(clients), 'd') => {

@@ -37,7 +37,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Starts the thread. It ends after the worker is dropped, once its current request has been answered.
+    /// Starts the thread. It ends after the worker is dropped, once its current request has its response.
     pub fn start(mut source: Source) -> Self {
         let (requests, all) = sync_channel(REQUESTS_MAX);
         let (sender, responses) = sync_channel(REQUESTS_MAX);

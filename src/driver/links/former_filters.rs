@@ -17,7 +17,7 @@ pub(super) fn at_primary(broker: &mut Broker, link: &LinkConfig) -> Vec<String> 
     let id = link.session_id();
     let primary = link.url(0).unwrap_or_default();
     let mut asked = broker.links().notes().of(Note::Subscriptions, &id);
-    // The note has the primary's address, then one text for each filter elsewhere: address, NUL, filter.
+    // Load the saved former subscriptions: first the primary's URL, then "URL NUL filter" for each filter elsewhere.
     let mut former = broker.links().notes().of(Note::FormerSubscriptions, &id);
     let subscribes = !link.inbound.is_empty() || link.receipt_topic().is_some();
     if former.is_empty() && asked.is_empty() && !subscribes {

@@ -19,7 +19,7 @@ pub(super) enum Place {
 
 /// The place for a link that starts while others run at the places `taken`.
 pub(super) fn place_for(link: &LinkConfig, taken: impl Iterator<Item = Place>) -> Place {
-    // Compressing one pack takes as long as many turns. Shards drain all at once.
+    // Count packs and shards as long turns: compressing a pack is slow, and all shards drain at once.
     let has_long_turns = link.pack.is_some() || link.upstream.is_some();
     let is_full = taken.filter(|place| *place == Place::EventThread).count() >= EVENT_THREAD_LINKS_MAX;
     if has_long_turns || is_full { Place::BackgroundThread } else { Place::EventThread }

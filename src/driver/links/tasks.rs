@@ -58,7 +58,7 @@ impl Links {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<LinkStatus>>> {
-        // No code panics while the list is half changed.
+        // Ignore a poisoned mutex: no code can panic while the list of statuses is half changed.
         self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -99,7 +99,7 @@ impl Links {
         all.retain(|status| names.contains(&name_of(status)));
         all.shared_sort_by_key(|status| names.iter().position(|name| *name == name_of(status)));
         *self.lock() = all;
-        // An error means that the process is going down.
+        // Ask the background thread to start the links. Ignore a closed channel: the process is shutting down.
         let _ = self.requests.send(Request::Start(started)).await;
     }
 
@@ -137,7 +137,8 @@ impl Links {
             }
         }
         let (ended, answer) = oneshot::channel();
-        // An error means that the process is going down.
+        // Ask the background thread to end the links, and wait. A closed channel means that the process is
+        // shutting down.
         if self.requests.send(Request::End(names, ended)).await.is_ok() {
             let _ = answer.await;
         }
@@ -192,7 +193,7 @@ impl Running {
             let Some(reporter) = reporter else { return link.await };
             let (first, reported) = oneshot::channel();
             let link = async {
-                // The central broker gets the health report before the backlog.
+                // Wait briefly for the first health report before connecting, so that it is sent before the backlog.
                 let _first_report = tokio::time::timeout(FIRST_REPORT_MAX, reported).await;
                 link.await;
             };
@@ -205,11 +206,11 @@ impl Running {
 /// Stops the links concurrently, and waits until all have ended.
 async fn end(links: Vec<Running>) {
     for link in &links {
-        // An error means that the link has ended already.
+        // Signal the link to stop. Ignore the error, which means that it has ended already.
         let _ = link.stop.send(true);
     }
     for link in links {
-        // A link that panicked has ended the process.
+        // Wait for the link's task. Ignore its result, since a panic would have aborted the process.
         let _ = link.task.await;
     }
 }

@@ -36,7 +36,7 @@ const BACKLOG: i32 = 4096;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How often the folder of a Unix socket is polled until it exists.
 const FOLDER_PAUSE: Duration = Duration::from_secs(1);
-/// Silence after which the kernel starts to probe a peer, for clients without an MQTT keep-alive.
+/// Silence after which the kernel sends TCP keep-alive probes, for clients without an MQTT keep-alive.
 const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(120);
 const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -94,7 +94,8 @@ pub fn bind(listener: &Listener) -> Result<Option<Bound>, ListenError> {
             error,
         }),
         Endpoint::Path(path) if path.parent().is_some_and(|folder| !folder.exists()) => {
-            // Folders below /run vanish at each boot until their owner creates them again.
+            // Warn and bind the socket later: folders below /run are missing after a boot until their owner
+            // creates them.
             warn!(
                 url = listener.url,
                 "{}: this listener starts as soon as it can, the others are serving",
@@ -163,8 +164,8 @@ fn open(addr: SocketAddr, only_v6: Option<bool>, is_awaited: bool) -> io::Result
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(socket2::Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
-    // Small packets leave at once, and dead peers are found. Linux gives both to each connection that it
-    // accepts here.
+    // Set TCP_NODELAY and keep-alive on the listener, so that small packets leave at once and dead peers are
+    // found. On Linux, accepted connections inherit both.
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE_IDLE).with_interval(TCP_KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive)?;
@@ -204,7 +205,7 @@ fn bind_unix(path: &Path, listener: &Listener) -> Result<std::os::unix::net::Uni
     socket.set_nonblocking(true)?;
     socket.bind(&SockAddr::unix(path)?).map_err(explain)?;
     if let Some(mode) = listener.mode {
-        // No client can connect before the socket listens.
+        // Set the socket's permissions before `listen`, since no client can connect until then.
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(UnixSocketError::Permissions)?;
     }
     socket.listen(BACKLOG)?;
@@ -216,7 +217,7 @@ fn bind_unix(path: &Path, listener: &Listener) -> Result<std::os::unix::net::Uni
 fn is_stale(path: &Path) -> bool {
     match std::os::unix::net::UnixStream::connect(path).map_err(|error| error.kind()) {
         Err(io::ErrorKind::ConnectionRefused) => true,
-        // An earlier run as root leaves such a socket behind. The kernel lists those that are bound.
+        // Look the socket up in /proc/net/unix if connecting is denied, as for one that an earlier run as root left.
         Err(io::ErrorKind::PermissionDenied) => {
             let entry = format!(" {}\n", path.display());
             fs::read("/proc/net/unix").is_ok_and(|bound| !String::from_utf8_lossy(&bound).contains(&entry))
@@ -319,7 +320,7 @@ impl Listening {
             ListenSocket::Unix(listener) => {
                 return Ok((Stream::Unix(listener.accept().await?.0), PeerAddress::Local));
             }
-            // `next` has bound it.
+            // Not reached: `next` binds an awaited Unix socket before it accepts.
             ListenSocket::Awaited(_) => return Err(io::ErrorKind::NotConnected.into()),
         };
         Ok((Stream::Tcp(stream), PeerAddress::Ip(from)))

@@ -56,7 +56,7 @@ impl EventText {
 
 impl Visit for EventText {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        // Writing to a `String` cannot fail.
+        // Append the field's text. Ignore the result, since writing to a `String` cannot fail.
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
             name => write!(self.fields, " {name}={value:?}"),

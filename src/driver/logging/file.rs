@@ -35,7 +35,7 @@ impl LogFile {
 
 impl Write for LogFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        // While no new file can be opened, the old one keeps the lines.
+        // Reopen the log file after a rotation. If that fails, keep writing to the old file.
         if self.is_rotated()
             && let Ok(file) = links::append_to(&self.path, MODE)
         {

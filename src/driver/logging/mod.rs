@@ -119,7 +119,7 @@ impl LevelSwitch {
     /// Puts directives into force.
     pub fn set(&self, level: Directives) {
         if let Some(handle) = &self.handle {
-            // It fails only once the process has no log any more.
+            // Replace the log filter. Ignore the error, which occurs only once the log has shut down.
             let _ = handle.reload(level.filter);
         }
     }
@@ -270,7 +270,7 @@ impl Lines {
         let report = if dropped > reported { report(self.format, dropped - reported) } else { String::new() };
         let _never_fails = queue.write_all(&[report.as_bytes(), line].concat());
         if self.dropped.dropped_lines() > dropped {
-            // The report has found no room either.
+            // Restore the count of reported drops, since the line that reports them was dropped too.
             self.reported.fetch_min(reported, Ordering::Relaxed);
         }
     }
@@ -307,7 +307,7 @@ impl<'a> MakeWriter<'a> for Lines {
     type Writer = LineWriter<'a>;
 
     fn make_writer_for(&'a self, event: &Metadata<'_>) -> LineWriter<'a> {
-        // In JSON the target follows the message, which may hold any text.
+        // In JSON, search for the target by its key, since the message before it may contain the crate prefix too.
         let before_part =
             if self.format == LogFormat::Json { "\"target\":\"tidegate_" } else { CRATE_PREFIX };
         let is_ours = event.target().starts_with(CRATE_PREFIX);

@@ -157,7 +157,7 @@ impl Gate {
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
-        // The counts are consistent even after a panic.
+        // Ignore a poisoned mutex: the connection counts stay consistent even after a panic.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -16,7 +16,7 @@ use crate::transport::Decoded;
 use crate::transport::stream::ReadHalf;
 
 /// How long a publisher waits for the peers that it writes to. After that a peer that still lags loses QoS 0
-/// messages instead of holding publishers up.
+/// messages instead of delaying publishers.
 const CONGESTION_WAIT: Duration = Duration::from_millis(20);
 /// The most bytes of a large packet to read at once. Whole megabytes would keep other connections waiting,
 /// and push their data out of the processor's cache.
@@ -45,7 +45,7 @@ enum Read {
 /// Reads a connection until it ends, waits for its last bytes to be written, and removes it. The futures that
 /// an idle connection does not need are boxed, because this task is most of its memory.
 pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers: Option<SharedLayers>) {
-    // Bytes since others had their turn.
+    // Count the bytes read since this task last yielded to other connections.
     let mut turn_bytes = 0;
     loop {
         match poll_fn(|cx| poll_turn(&reactor, id, &mut read, layers.as_ref(), cx)).await {
@@ -65,7 +65,8 @@ pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers:
             Read::Bytes(bytes, Turn::Continue) => {
                 turn_bytes += bytes;
                 if turn_bytes >= reactor.hub.borrow().turn_bytes_max(id) {
-                    // The kernel may have more: let the others have their turn, and the flusher.
+                    // Yield to other connections and to the flusher, since this one has read its share and may
+                    // have more input.
                     turn_bytes = 0;
                     tokio::task::yield_now().await;
                 }
@@ -90,7 +91,7 @@ fn poll_turn(
     layers: Option<&SharedLayers>,
     cx: &mut Context<'_>,
 ) -> Poll<Read> {
-    // The queue may have filled while this connection was idle.
+    // Check the store's queue before each read, since it may have filled while this connection was idle.
     if reactor.store_queue_is_full() {
         return Poll::Ready(Read::Paused);
     }
@@ -214,8 +215,8 @@ fn receive_end(reactor: &Reactor, hub: &mut Hub, id: ConnId) -> Turn {
 }
 
 async fn wait_for_drain(reactor: &Rc<Reactor>) {
-    // Most sockets accept all output at once. The bytes are still in the processor's cache now, and no timer
-    // is needed.
+    // Flush at once: most sockets accept all output, so no timer is needed, and the bytes are still in the
+    // processor's cache.
     flush_now(reactor);
     tokio::task::yield_now().await;
     let until = Instant::now() + CONGESTION_WAIT;
@@ -240,8 +241,8 @@ async fn wait_for_answer(reactor: &Reactor, id: ConnId, read: &ReadHalf) -> Wait
     let PeerIo::Socket { resume, .. } = &*peer else { return Waited::Answered };
     let mut is_broken = false;
     while reactor.hub.borrow().is_blocked(id) {
-        // Only a held connection is given up. One that waits for a reply gets it soon, and the packets that
-        // it sent before it broke must still be handled.
+        // Give up on a broken connection only if it is held. One that waits for a reply gets it soon, and the
+        // packets that it sent before it broke must still be handled.
         if is_broken && reactor.hub.borrow().slots().is_held(id) {
             return Waited::Broken;
         }

@@ -56,7 +56,7 @@ pub async fn serve(reactor: Rc<Reactor>) {
             reactor.flush.wake();
             let Some(job) = job else { break };
             if more {
-                // Another task may have nothing to do.
+                // Wake another login task for the remaining jobs, in case one is idle.
                 reactor.logins.notify_one();
             }
             let done = check(&mut worker, job).await;
@@ -123,7 +123,7 @@ impl Worker {
 
 /// The loop of a login thread. It ends when the broker thread drops the channels.
 fn work(waiting: &Receiver<Job>, results: &mpsc::Sender<Done>) {
-    // On Linux this changes the priority of the calling thread only.
+    // Lower this thread's priority. On Linux, `setpriority` affects only the calling thread.
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
         debug!(%error, "passwords are checked with the usual priority");
     }

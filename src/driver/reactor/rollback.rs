@@ -25,7 +25,7 @@ impl RollbackWatch {
     pub(super) fn new_run(&self, boot_date: Wall, random: impl FnOnce() -> u64) -> Option<u64> {
         let before = self.boot_date.replace(boot_date);
         let step = Duration::from_millis(boot_date.millis_since(before));
-        // The kernel's random numbers can repeat after a rollback too, but the date does not.
+        // Mix the boot date into the new run's number: the kernel's random numbers can repeat after a VM rollback.
         (step >= STEP_MIN).then(|| random() ^ boot_date.0)
     }
 }

@@ -9,7 +9,7 @@ use tidegate_model::status::NoRule;
 
 use crate::reactor::Reactor;
 
-/// How long the answer waits for the count. A longer one goes on in the background, and the status shows its
+/// How long the response waits for the count. A longer one goes on in the background, and the status shows its
 /// result.
 const COUNT_TIME_MAX: Duration = Duration::from_millis(1500);
 const CHECK_EVERY: Duration = Duration::from_millis(10);

@@ -47,14 +47,14 @@ pub(super) fn transactions(hub: &Hub, client: &str) -> Vec<OpenTransaction> {
     open.map(|one| OpenTransaction { publishes: one.publishes, settles: one.settles }).collect()
 }
 
-/// The clients that take from a queue, first those that hold the most of its messages.
+/// The clients that take from a queue, first those with the most of its messages in flight.
 pub(super) fn holders(hub: &Hub, queue: &QueueFigures<'_>) -> Vec<QueueHolder> {
     let broker = hub.broker();
     match queue.kind {
         QueueKind::Bridge => Vec::new(),
         QueueKind::Session => Vec::from_iter(durable_subscriber(hub, queue)),
         QueueKind::Named | QueueKind::DeadLetters | QueueKind::Shared => {
-            // A client may still hold messages after it has unsubscribed.
+            // List the subscribers, and also clients that have unsubscribed with messages still in flight.
             let mut held: BTreeMap<&str, u64> =
                 broker.members_of(queue.name).map(|client| (client, 0)).collect();
             held.extend(broker.holders_of(queue.name));

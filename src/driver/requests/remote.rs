@@ -1,4 +1,4 @@
-//! Answers requests that arrive from a central broker, at most two a second.
+//! Responds to requests that arrive from a central broker, at most two a second.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use tidegate_broker::links::remote_requests::RemoteRequest;
 
 use crate::reactor::Reactor;
 
-/// The pause between two answers.
+/// The pause between two responses.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Forwards each request to the admin interface on `socket`.

@@ -14,7 +14,7 @@ use crate::reactor::Reactor;
 pub async fn run(reactor: Rc<Reactor>, reporter: Rc<Reporter>, interval: Duration) {
     reactor.hub.borrow_mut().broker_mut().enable_sys();
     let mut topics = SysTopics::default();
-    // The first subscriptions are answered anyway.
+    // Delay the first tick by one interval, since new `$SYS` subscriptions get their values at once anyway.
     let mut ticks = tokio::time::interval_at(Instant::now() + interval, interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

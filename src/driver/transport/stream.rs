@@ -60,7 +60,8 @@ impl Stream {
     /// When the socket is broken.
     pub(crate) async fn wait_for_input(&self) -> io::Result<()> {
         match self {
-            // After an earlier read the socket may still count as readable, so only a peek tells.
+            // Peek instead of waiting for readiness, since the socket may still count as readable after an
+            // earlier read.
             Self::Tcp(stream) => stream.peek(&mut [0]).await.map(drop),
             Self::Unix(stream) => stream.readable().await,
         }
@@ -147,15 +148,15 @@ impl ReadHalf {
     #[inline(never)]
     pub(crate) fn acknowledge(&self) {
         if let Self::Tcp(half) = self {
-            // After an error the acknowledgement only comes later.
+            // Set TCP_QUICKACK. Ignore an error, which only delays the TCP acknowledgement.
             let _ = SockRef::from(half.as_ref()).set_tcp_quickack(true);
         }
     }
 
     /// Waits, without reading, until the connection fails, as by a reset. A half-close is no failure, because
-    /// the peer may still want its answers.
+    /// the peer may still want its responses.
     pub async fn broken(&self) {
-        // An error while waiting also means that the connection has failed.
+        // Wait for the socket's error state. Ignore the result: a failed wait also means a failed connection.
         let _ = match self {
             Self::Tcp(half) => half.ready(Interest::ERROR).await,
             Self::Unix(half) => half.ready(Interest::ERROR).await,
@@ -201,7 +202,7 @@ impl WriteHalf {
 
     /// Ends one direction or both.
     pub fn shutdown(&self, how: Shutdown) {
-        // An error means that the peer has disconnected.
+        // Shut the socket down. Ignore an error, which means that the peer has already disconnected.
         let _ = SockRef::from(self).shutdown(how);
     }
 }

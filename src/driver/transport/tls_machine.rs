@@ -60,7 +60,7 @@ impl TlsMachine {
         self.record_bytes_max = bytes_max.max(1);
     }
 
-    /// Whether a ClientHello has been answered.
+    /// Whether the server has responded to a ClientHello.
     pub(crate) fn has_answered(&self) -> bool {
         self.connection.protocol_version().is_some()
     }
@@ -124,7 +124,8 @@ impl TlsMachine {
         if self.over {
             return;
         }
-        // All complete records in `incoming` were consumed before, so this decrypts nothing.
+        // Run the state machine on the buffered input to reach `send`. That decrypts nothing, since no record is
+        // complete.
         let mut incoming = std::mem::take(&mut self.incoming);
         let (used, event) = self.run(&mut incoming, &mut Vec::new(), out, send);
         incoming.drain(..used);
@@ -166,7 +167,7 @@ impl TlsMachine {
                     }
                 }
                 Ok(ConnectionState::EncodeTlsData(mut data)) => encode(&mut data, out),
-                // The data is already in `out`, which is written in order.
+                // Mark the TLS data as transmitted: it is already in `out`, which is written in order.
                 Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
                 Ok(ConnectionState::WriteTraffic(mut traffic)) => {
                     send(&mut traffic, out);
@@ -175,7 +176,7 @@ impl TlsMachine {
                 Ok(ConnectionState::PeerClosed) => event = TlsEvent::Closed,
                 Ok(ConnectionState::BlockedHandshake) => return (used + discard, Ok(event)),
                 Ok(ConnectionState::Closed) => return (used + discard, Ok(TlsEvent::Closed)),
-                // Data before the handshake is not offered.
+                // Fail on any other state, which can only be early data (0-RTT), and the server does not offer that.
                 Ok(_) => break Error::General("early data".to_owned()),
                 Err(error) => break error,
             }
@@ -206,7 +207,7 @@ fn encode(data: &mut EncodeTlsData<'_, ServerConnectionData>, out: &mut Vec<u8>)
     append(out, 0, |room| match data.encode(room) {
         Ok(n) => Ok(n),
         Err(EncodeError::InsufficientSize(size)) => Err(size.into()),
-        // Cannot happen: each record is encoded once, here.
+        // Not reached: each TLS record is encoded only once, by this function.
         Err(EncodeError::AlreadyEncoded) => Ok(0),
     });
 }
@@ -220,7 +221,7 @@ fn append(out: &mut Vec<u8>, room: usize, mut write: impl FnMut(&mut [u8]) -> Re
         out.resize(start + required_size, 0);
         result = write(&mut out[start..]);
     }
-    // Exhausted keys end the connection: rustls sends close_notify, and this data is not sent.
+    // Keep only the bytes written. If the keys are exhausted there are none, and rustls ends the connection.
     out.truncate(start + result.unwrap_or(0));
 }
 

@@ -34,7 +34,7 @@ pub(super) fn suit_server(leaf: &X509Certificate<'_>) -> bool {
 /// Whether no extension limits the names or purposes for which `ca` may sign.
 pub(super) fn leave_ca_unlimited(ca: &X509Certificate<'_>) -> bool {
     ca.extensions().iter().all(|extension| match extension.parsed_extension() {
-        // A path length limits only the intermediate CAs below it.
+        // Accept any basic constraints: a path length limits only the intermediate CAs below the root.
         ParsedExtension::BasicConstraints(_) => true,
         ParsedExtension::KeyUsage(usage) => usage.key_cert_sign(),
         ParsedExtension::NSCertType(kind) => kind.ssl_ca(),

@@ -29,7 +29,7 @@ pub fn verify_tls12_signature(
         return verdict;
     }
     let peer = parse(der)?;
-    // In TLS 1.2 a scheme does not name the curve, so it stands for several algorithms.
+    // Try each algorithm of the signature scheme: in TLS 1.2 a scheme does not name the curve.
     let of_scheme = supported.mapping.iter().filter(|(scheme, _)| *scheme == dss.scheme);
     let mut algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
     match algorithms.any(|algorithm| has_signed(&peer, *algorithm, message, dss.signature())) {

@@ -1,4 +1,4 @@
-//! Notes that links store in the local broker.
+//! The state that links save in the local broker.
 
 /// The kinds of state that a link stores for its next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +17,7 @@ pub enum Note {
     Pings,
     /// Which central brokers have had subscribers, and at which of them the link waits for one.
     Subscribers,
-    /// The data usage of the link's bridge. All links of a bridge share this note, and it outlives them.
+    /// The data usage of the link's bridge. All links of a bridge share this state, and it outlives them.
     Usage,
     /// The topic of the link's packs with receipts. It is kept until the last pack has its receipt.
     Packs,

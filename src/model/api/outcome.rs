@@ -1,4 +1,4 @@
-//! How the broker answers commands, and why it refuses or closes a connection.
+//! The outcomes of commands, and why the broker rejects or closes a connection.
 
 use crate::message::Qos;
 
@@ -9,15 +9,15 @@ pub enum PublishOutcome {
     Accepted,
     /// Accepted; nobody has subscribed to it.
     NoSubscribers,
-    /// Refused: a queue or the disk is full and the policy is to reject.
+    /// Rejected: a queue or the disk is full and the policy is to reject.
     QuotaExceeded,
-    /// Refused: the topic may not be published to.
+    /// Rejected: the topic may not be published to.
     TopicInvalid,
-    /// Refused by the ACL.
+    /// Rejected by the ACL.
     NotAuthorized,
-    /// Refused: the payload is larger than the limit.
+    /// Rejected: the payload is larger than the limit.
     TooLarge,
-    /// Refused: the message is a pack of which nothing may be unpacked. Its publisher must keep the messages,
+    /// Rejected: the message is a pack of which nothing may be unpacked. Its publisher must keep the messages,
     /// so this is never acknowledged as a success.
     PackRejected,
 }
@@ -31,7 +31,7 @@ pub enum SubscribeOutcome {
     FilterInvalid,
     /// A limit is reached.
     QuotaExceeded,
-    /// Refused by the ACL.
+    /// Rejected by the ACL.
     NotAuthorized,
     /// A shared subscription with No Local (MQTT-3.8.3-4).
     SharedNoLocal,
@@ -48,7 +48,7 @@ pub enum ConsumeOutcome {
     AlreadyThere,
     /// A limit is reached, or the store is full and the queue does not exist.
     QuotaExceeded,
-    /// Refused by the ACL.
+    /// Rejected by the ACL.
     NotAuthorized,
     /// The queue would stay empty, because its name means something else to programs for ActiveMQ.
     ActiveMqName(ActiveMqName),
@@ -107,7 +107,7 @@ pub enum TransactOutcome {
     Refused(PublishOutcome),
 }
 
-/// Why a connection request was refused.
+/// Why a connection request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
     /// The client identifier is too long.
@@ -122,7 +122,7 @@ pub enum Refusal {
     WillInvalid,
     /// The will's payload is larger than the limit.
     WillTooLarge,
-    /// Refused by the ACL.
+    /// Rejected by the ACL.
     NotAuthorized,
     /// The user is unknown, or its password or token is wrong.
     BadCredentials,

@@ -210,7 +210,8 @@ impl BrokerConfig {
             None => ResolvedLimits::all_from(LimitSource::General, self.queue),
         };
 
-        // A dead letter keeps its age, so a general limit could end it before anybody has seen it.
+        // Exempt a dead-letter queue from an inherited age limit: dead letters keep their age, and could expire
+        // before anybody has seen them.
         let is_own_age = first.is_some_and(|at| self.queue_defs[at].has_own_age_max);
         if resolved.limits.age_secs_max.is_some() && !is_own_age && self.is_dead_letter_queue(name) {
             resolved.replace(LimitKey::Age, LimitSource::DeadLetters, &QueueLimits::default());

@@ -40,7 +40,7 @@ impl AlarmPublishers {
             return known.add(topic, bytes);
         }
         if self.0.len() >= PUBLISHERS_MAX {
-            // The new client and all known ones lose the same amount, until one of them has nothing left.
+            // Subtract the smallest byte count from all clients, the new one too, to free a slot (Misra-Gries).
             let least = self.0.iter().map(|known| known.bytes).fold(bytes, u64::min);
             for known in &mut self.0 {
                 known.bytes -= least;

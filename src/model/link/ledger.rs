@@ -172,7 +172,7 @@ impl Ledger {
 
     /// The dead letters of this run that have returned to the bridge.
     pub fn moved_back(&self) -> u64 {
-        // An import can bring copies of them.
+        // Cap the count at this run's dead letters, because an import can bring copies of them back.
         self.moved_back.min(self.left(Outflow::DeadLetter))
     }
 

@@ -15,7 +15,7 @@ pub const TIME: &str = "dead-letter-time";
 /// User property of a message that a bridge could not forward: the address of the central broker.
 pub const UPSTREAM: &str = "dead-letter-upstream";
 
-/// User property of a message that a bridge could not forward: what the central broker answered or did. Of a
+/// User property of a message that a bridge could not forward: what the central broker responded or did. Of a
 /// pack: why it could not be unpacked.
 pub const DETAIL: &str = "dead-letter-detail";
 

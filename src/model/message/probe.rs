@@ -1,14 +1,14 @@
-//! Probes: conditions by which the store skips messages that a selector cannot match.
+//! Skip conditions, by which the store skips messages that a selector cannot match.
 //!
-//! A probe is the selector's program without what a summary of many messages cannot decide. Each step yields
-//! two answers: whether it may be true of some message, and whether it may be false of one. An unknown step
-//! may be both, so NOT can never hide a message.
+//! A skip condition is the selector's program without what a summary of many messages cannot decide. Each step
+//! yields two results: whether it may be true of some message, and whether it may be false of one. An unknown
+//! step may be both, so NOT can never hide a message.
 
 use smallvec::SmallVec;
 
 use crate::time::Wall;
 
-/// The most steps of a probe; a longer one would cost more than it saves.
+/// The most steps of a skip condition; a longer one would cost more than it saves.
 pub(crate) const STEPS_MAX: usize = 128;
 /// Headers that the queue supplies, not the message, so no summary has them.
 pub(crate) const QUEUE_HEADERS: [&str; 4] =
@@ -65,16 +65,16 @@ impl Probe {
         Self { steps: vec![Step::Published { from, until }], names: Vec::new() }
     }
 
-    /// Whether the probe is valid: summaries hold timeline instants, so date conditions need the timeline to
-    /// equal the date.
+    /// Whether the condition is valid: summaries contain timeline instants, so date conditions need the timeline
+    /// to equal the date.
     pub fn holds_with(&self, calendar: &crate::time::Calendar) -> bool {
         !self.names.iter().any(|name| super::fields::is_date(name)) || calendar.is_timeline()
     }
 
     /// Whether one of the messages may be wanted.
     pub fn may_match(&self, messages: &impl Summary) -> bool {
-        // Each entry is a pair: whether the condition may be true of a message, and whether it may be false
-        // of one.
+        // Evaluate on a stack of pairs: whether a subcondition may be true of some message, and whether it may be
+        // false of one.
         let mut stack: SmallVec<[(bool, bool); 8]> = SmallVec::new();
         for step in &self.steps {
             let mut pop = || stack.pop().unwrap_or((true, true));
@@ -103,20 +103,20 @@ impl Probe {
         stack.pop().is_none_or(|(is_true, _)| is_true)
     }
 
-    /// The names of the headers that the probe tests.
+    /// The names of the headers that the condition tests.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.names.iter().map(|name| &**name)
     }
 
-    /// The disjunction of the probes; `None` if there are none, or it would be too long.
+    /// The disjunction of the conditions; `None` if there are none, or it would be too long.
     pub fn any_of(probes: impl IntoIterator<Item = Self>) -> Option<Self> {
         probes.into_iter().map(Some).reduce(|all, next| all?.join(next?, Step::Or)).flatten()
     }
 
-    /// The conjunction of both probes.
+    /// The conjunction of both conditions.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
-        // If the conjunction is too long, one probe alone is safe: it matches all that both match.
+        // Keep one condition alone if the conjunction is too long: it matches all that both match.
         self.clone().join(other, Step::And).unwrap_or(self)
     }
 

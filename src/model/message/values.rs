@@ -92,7 +92,7 @@ pub fn name_hash(name: &str) -> u32 {
 pub(crate) fn bounds(number: Number) -> (i64, i64) {
     match number {
         Number::Int(number) => (number, number),
-        // The casts saturate.
+        // Round outwards to whole numbers. The casts saturate for a float beyond the range of `i64`.
         Number::Float(number) => (number.floor() as i64, number.ceil() as i64),
     }
 }
@@ -116,7 +116,7 @@ impl Hasher {
     fn bytes(self, bytes: &[u8]) -> Self {
         let (words, rest) = bytes.as_chunks();
         let state = words.iter().fold(self, |state, word| state.word(u64::from_le_bytes(*word)));
-        // Hashing the length tells a text from the same text with trailing zero bytes.
+        // Hash the length with the last bytes, so that trailing zero bytes change the hash.
         state.word(rest.iter().rev().fold(bytes.len() as u64, |word, byte| (word << 8) | u64::from(*byte)))
     }
 

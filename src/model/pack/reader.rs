@@ -21,7 +21,7 @@ const BLOCKS_MAX: usize = 1024;
 /// The length at which a JSON error is truncated, since it quotes the input.
 const DETAIL_CHARS_MAX: usize = 120;
 
-/// Why a pack is refused.
+/// Why a pack is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// See [`PACK_BYTES_MAX`].
@@ -162,7 +162,7 @@ fn check_piece(piece: Piece, line: usize, len: usize) -> Result<(), ReadError> {
 }
 
 fn parse<'a, T: Deserialize<'a>>(number: usize, line: &'a str) -> Result<T, ReadError> {
-    // serde would take a list for a struct too.
+    // Reject arrays, which serde would accept for a struct.
     if !line.trim_start().starts_with('{') {
         return Err(malformed(number, "it is not a JSON object"));
     }

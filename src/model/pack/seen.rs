@@ -288,7 +288,7 @@ impl Block {
             let Range { first, last } = take_range(&mut row, block.open.last)?;
             block.add(first, last);
         }
-        // The counter goes on from these, and must not overflow.
+        // Reject a row with a huge serial: the counter continues from it, and must not overflow.
         (serial.max(written) < u64::MAX / 2).then_some((topic, block))
     }
 }

@@ -56,7 +56,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// An empty pack. A name that a reader would refuse is shortened, and ends in its checksum.
+    /// An empty pack. A name that a reader would reject is shortened, and ends in its checksum.
     pub fn new(head: &Head) -> Self {
         let queue = short_name(&head.queue);
         let via = head.via.as_deref().map(short_name);
@@ -164,7 +164,7 @@ pub fn write_piece(
     let start = u32::try_from(offset).map_err(|_| WriteError::Full)?;
     let bytes_max = bytes_max.min(PACK_BYTES_MAX);
     let rest = item.payload.get(offset..).unwrap_or_default();
-    // Deflate undoes Base64 but for a few percent.
+    // Size the first try as if the payload were not encoded: deflate undoes Base64 but for a few percent.
     let room = (bytes_max - bytes_max / 32).saturating_sub(PIECE_OVERHEAD_BYTES).max(bytes_max / 4);
     let mut len = rest.len().min(room);
     let mut tries = 0;

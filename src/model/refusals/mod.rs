@@ -40,7 +40,7 @@ pub(crate) const LINES_PER_MINUTE_MAX: u32 = 30;
 const CLIENT_BYTES_MAX: usize = 64;
 /// Bytes that are kept of a user name.
 const USER_BYTES_MAX: usize = 40;
-/// Bytes that are kept of what was refused.
+/// Bytes that are kept of what was rejected.
 const DETAIL_BYTES_MAX: usize = 160;
 /// The most distinct details, such as topics, that one entry keeps.
 const DETAILS_MAX: usize = 3;
@@ -69,7 +69,7 @@ pub struct Rejection<'a> {
     pub is_user_known: bool,
     /// See [`Entry::is_harmless`].
     pub is_harmless: bool,
-    /// What was refused.
+    /// What was rejected.
     pub detail: &'a str,
     /// The topic or filter that the ACL has denied, if that is the cause.
     pub topic: Option<&'a str>,
@@ -108,7 +108,7 @@ pub struct Entry {
     sent_user: Box<str>,
     /// The client's IP address.
     pub address: Option<IpAddr>,
-    /// What was refused lately, the latest one last.
+    /// What was rejected lately, the latest one last.
     details: Vec<Detail>,
     /// The time of the first rejection.
     pub first: Wall,
@@ -133,7 +133,7 @@ pub struct Entry {
     files: Arc<Files>,
 }
 
-/// One thing that was refused.
+/// One thing that was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Detail {
     /// Words for the sentence of the cause.
@@ -232,7 +232,7 @@ impl Refusals {
         entry.last = now.wall;
         entry.seen = now.mono;
         if entry.ended.is_some() && Cause::DENIALS.contains(&cause) {
-            // A new ACL has allowed these.
+            // Forget the topics that were denied before: a new ACL has allowed them since.
             entry.details.clear();
         }
         entry.ended = None;
@@ -270,7 +270,7 @@ impl Refusals {
             let has_user = !entry.sent_user.is_empty();
             let may_be_same = entry.address == address && (!has_user || entry.sent_user == user);
             let is_same = may_be_same && has_user && client.is_empty();
-            // A listener without its TLS files rejects all clients alike, so any of them shows the repair.
+            // Let any login from this address resolve missing TLS files, which had rejected all clients alike.
             let is_repaired = may_be_same && entry.cause == Cause::TlsListener;
 
             if !entry.client.is_empty() {
@@ -384,7 +384,7 @@ impl Entry {
             return false;
         }
         if let Some(at) = self.details.iter().position(|known| *known == detail) {
-            // The last one is the latest.
+            // Move the known detail to the end of the list, where the latest one is kept.
             self.details[at..].rotate_left(1);
             return false;
         }

@@ -6,7 +6,7 @@ use std::fmt::Write;
 /// line separator or an invisible character is written out, as in `\u{202e}`.
 pub fn plain(text: &str, bytes_max: usize) -> Box<str> {
     let mut out = String::with_capacity(text.len().min(bytes_max));
-    // Where the text ends if it has to be cut.
+    // The length to truncate to if the text is too long: the last one that leaves room for the ellipsis.
     let mut cut = 0;
     for c in text.chars() {
         match c {
@@ -30,7 +30,7 @@ pub fn plain(text: &str, bytes_max: usize) -> Box<str> {
 /// written out, as in `\n` and `\xff`.
 pub fn escaped(bytes: &[u8], bytes_max: usize) -> Box<str> {
     let mut out = String::new();
-    // Escaping never shortens a text, so what lies behind one more character is cut off anyway.
+    // Escape only the start of the input: escaping never shortens it, so the rest is cut off anyway.
     let shown = &bytes[..bytes.len().min(bytes_max + size_of::<char>())];
     for chunk in shown.utf8_chunks() {
         for c in chunk.valid().chars() {

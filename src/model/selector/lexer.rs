@@ -167,7 +167,7 @@ impl<'a> Lexer<'a> {
             return Err(fault);
         }
         self.at += len;
-        // A suffix such as `L` or `F` gives the number's type, which makes no difference here.
+        // Strip the type suffix `L`, as `F` and `D` are below: all numbers are read as `i64` or `f64`.
         let plain = digits.trim_end_matches(['l', 'L']);
         if let Some(hex) = plain.strip_prefix("0x").or(plain.strip_prefix("0X")) {
             return i64::from_str_radix(hex, 16).map(Kind::Int).map_err(|_| fault);

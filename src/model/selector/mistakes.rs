@@ -125,7 +125,7 @@ impl Tokens<'_> {
             return Some(MistakeKind::Hyphens(name.into()));
         }
 
-        // `redelivery-count-1` subtracts from one of our headers.
+        // Find our longest header that begins the name: `redelivery-count-1` subtracts from one of them.
         let begins_name =
             |own: &&str| name.strip_prefix(*own).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
         let own = OWN_HEADERS.into_iter().filter(begins_name).max_by_key(|own| own.len())?;
@@ -143,7 +143,7 @@ impl Tokens<'_> {
     fn compared_with(&self, index: usize) -> Option<&str> {
         let mut left = self.tokens[..index].iter().rev().map(|token| &token.kind);
         let mut first = left.clone().find(|kind| !is_within_predicate(kind));
-        // The upper bound of a BETWEEN follows an AND.
+        // Look left past an AND that belongs to a BETWEEN, whose upper bound the literal is then.
         if first == Some(&Kind::Keyword(Keyword::And)) {
             left.find(|kind| **kind == Kind::Keyword(Keyword::And));
             let mut lower = left.clone().take_while(|kind| is_within_predicate(kind));

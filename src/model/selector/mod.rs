@@ -154,7 +154,8 @@ impl Selector {
 
     /// An upper bound for the selector's memory, in bytes.
     pub fn memory(&self) -> usize {
-        // Each step has a byte of the text. Only a name can be too short to cover its allocation too.
+        // Add up the allocations of header names separately. All other steps are covered by counting one step for
+        // each byte of the text.
         let names =
             self.program.iter().map(|op| if let Op::Field(name) = op { heap_bytes(name.len()) } else { 0 });
         let own = [size_of::<Self>(), self.text.len(), self.text.len() * size_of::<Op>()];

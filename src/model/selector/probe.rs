@@ -4,7 +4,7 @@ use super::{Comparison, Literal, Op, Selector};
 use crate::message::probe::{NoMessages, Probe, QUEUE_HEADERS, STEPS_MAX, Step};
 use crate::message::values::{Canonical, Number, bounds, name_hash};
 
-/// The longest header name that a probe tests.
+/// The longest header name that a skip condition tests.
 const NAME_BYTES_MAX: usize = 128;
 
 /// An entry of the program's stack, as far as it is known without a message.
@@ -16,7 +16,7 @@ enum Operand<'a> {
     Bool(bool),
     /// A value that is calculated.
     Opaque,
-    /// A condition, whose steps are in the probe already.
+    /// A condition, whose steps are in the skip condition already.
     Condition,
 }
 
@@ -54,7 +54,7 @@ impl Selector {
     }
 }
 
-/// Translates a selector's program to the steps of a probe.
+/// Translates a selector's program to the steps of a skip condition.
 #[derive(Default)]
 struct Builder<'a> {
     stack: Vec<Operand<'a>>,
@@ -108,7 +108,7 @@ impl<'a> Builder<'a> {
             }
             Op::And | Op::Or => {
                 let operands = [self.pop(), self.pop()];
-                // Their order makes no difference.
+                // Turn both operands into conditions, in any order: AND and OR are commutative.
                 for operand in operands {
                     self.condition(operand);
                 }

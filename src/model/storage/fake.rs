@@ -36,7 +36,8 @@ impl State {
                 assert!(!targets.is_empty(), "an enqueue has a target");
                 for target in targets {
                     let queue = self.queues.get_mut(&target.queue).expect("the queue exists");
-                    // Numbers are left out where a held message was settled before it got here.
+                    // Allow gaps in the sequence numbers: a message that is settled during its ack delay is never
+                    // stored.
                     assert!(target.seq >= queue.tail, "sequence numbers ascend");
                     queue.tail = target.seq + 1;
                     queue.entries.insert(target.seq, (message.clone(), target.options.clone()));
@@ -131,7 +132,7 @@ impl FakeStore {
         let mut next = request.from + 1;
         if let Some(queue) = self.applied.queues.get(&request.queue) {
             next = queue.tail.max(request.from);
-            // The most selective filter possible, so that a caller who relies on filtered messages is caught.
+            // Apply the skip condition to each single message, to catch a caller that relies on skipped ones.
             let wanted =
                 |message: &Message| request.probe.as_ref().is_none_or(|p| p.may_match_message(message));
             for (seq, (message, options)) in queue.entries.range(request.from..) {

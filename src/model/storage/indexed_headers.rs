@@ -23,7 +23,7 @@ const VERSION: u8 = 1;
 pub struct IndexedHeaders(Vec<Box<str>>);
 
 impl IndexedHeaders {
-    /// Notes the use of these headers; returns whether one is new.
+    /// Records the use of these headers; returns whether one is new.
     pub fn note<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> bool {
         let mut is_new = false;
         for name in names.filter(|name| *name != TOPIC) {

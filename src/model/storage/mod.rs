@@ -261,7 +261,7 @@ impl PageEntry {
     }
 }
 
-/// The answer to a [`PageRequest`]. It reflects every batch submitted before the request.
+/// The response to a [`PageRequest`]. It reflects every batch submitted before the request.
 #[derive(Clone, Debug)]
 pub struct Page {
     /// The queue that was read.
@@ -270,7 +270,7 @@ pub struct Page {
     pub from: Seq,
     /// Whether the request was for browsing.
     pub is_browse: bool,
-    /// Unsettled messages in ascending order. With a probe, the list may be empty although more messages
+    /// Unsettled messages in ascending order. With a skip condition, the list may be empty although more messages
     /// follow.
     pub entries: Vec<PageEntry>,
     /// Everything unsettled in `from..next` that is of interest is in `entries`. Ask from here on for more.
@@ -329,7 +329,7 @@ impl Room {
 #[inline]
 pub fn disk_bytes(size: u32) -> u64 {
     const PAGE: u32 = 64 << 10;
-    // The largest values in a page and in half a page; see the store's `cold::segment`.
+    // The largest values that fit into a page and into half a page; see the store's `cold::segment`.
     const VALUE: u32 = 65_000;
     const HALF_VALUE: u32 = 32_600;
     match size {

@@ -71,7 +71,7 @@ impl Remedy {
         self
     }
 
-    /// The remedy with the `steps` of a gateway's answer.
+    /// The remedy with the `steps` of a gateway's response.
     pub fn from_steps(steps: &[RemedyStep]) -> Self {
         Self { steps: steps.to_vec() }
     }
@@ -81,7 +81,7 @@ impl Remedy {
         let words = shell::words(line);
         let mut remedy = Self::new();
         let mut done = 0;
-        // A command may have stood within a sentence, whose rest becomes a sentence of its own.
+        // Join the words into a text, capitalised after a command, since it becomes a sentence of its own.
         let text_of = |from: usize, to: usize| {
             let mut text = words[from..to].join(" ");
             if let Some(first) = text.get_mut(..1).filter(|_| from > 0) {

@@ -27,7 +27,7 @@ const PROGRAMS: [&str; 11] = [
 /// `text` as one word of a command.
 pub fn quoted(text: &str) -> String {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "._-:/@+%=".contains(c);
-    // Without quotes these would read as a flag, or as punctuation of the sentence.
+    // Also quote a word that would read as a flag, or whose end would read as the sentence's punctuation.
     let is_ambiguous = text.is_empty() || text.starts_with('-') || text.ends_with(['.', ':']);
     if text.chars().all(is_safe) && !is_ambiguous {
         return text.to_owned();
@@ -106,7 +106,7 @@ pub(super) fn commands(words: &[&str], is_continued: bool) -> Vec<Range<usize>> 
 /// A command is set off by a colon or an indent. Within a sentence only one of two words counts, as in "and run
 /// tidegate reload.", since more words may be the rest of that sentence.
 fn begins_command(words: &[&str], at: usize) -> bool {
-    // Blanks that align a command behind its colon are empty words.
+    // Find the previous word, skipping the empty ones that aligning blanks produce.
     let before = || words[..at].iter().rfind(|word| !word.is_empty());
     match words[at..] {
         ["(tidegate", next, ..] => next.ends_with(")."),

@@ -109,7 +109,7 @@ pub fn cut_middle(text: &str, columns: usize) -> String {
 
 fn fitting(chars: impl Iterator<Item = char>, columns: usize) -> impl Iterator<Item = char> {
     chars.scan(columns, |left, c| {
-        // The emoji selector widens the character before it by one column.
+        // Count the emoji selector U+FE0F as one column, by which it widens the character before it.
         *left = left.checked_sub(if c == '\u{fe0f}' { 1 } else { c.width().unwrap_or(1) })?;
         Some(c)
     })

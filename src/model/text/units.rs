@@ -133,7 +133,7 @@ impl Unit for Span {
                     ["s", "m", "h", "d"].map(|unit| offer(&format!("{text}{unit}")));
                 Some(format!("{}, {}, {} or {}", seconds?, minutes?, hours?, days?))
             }
-            // systemd reads `M` as months, and other programs as minutes.
+            // Suggest months for a lone `M`, as systemd reads it, although other programs read it as minutes.
             ["M"] => offer(&text.replace('M', "months")),
             _ if units.contains(&"M") => None,
             _ => offer(text),
@@ -331,7 +331,7 @@ impl<T: Unit> fmt::Display for Bound<T> {
     }
 }
 
-/// Reads text and numbers, and refuses everything else with the unit's own words.
+/// Reads text and numbers, and rejects everything else with the unit's own words.
 struct Reader<T> {
     expected: &'static str,
     from_text: fn(&str) -> Option<T>,

@@ -55,7 +55,7 @@ impl<'a> Url<'a> {
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         match split_port(authority) {
             Ok((host, port)) if !authority.contains('@') => Ok(Self { scheme, host, port, path }),
-            // A password may hold a slash, so the `@` can be anywhere.
+            // Report the parse error only if there is no `@` at all: it could quote a password that has a slash.
             Err(error) if !rest.contains('@') => Err(error),
             _ => Err(UrlError::Credentials),
         }

@@ -127,7 +127,7 @@ pub fn rfc3339(Wall(millis): Wall) -> String {
 /// Reads a date in UTC from 1970 on: `2026-03-01`, optionally with `T06:30` or ` 06:30:15`, and with `Z`.
 pub fn parse_utc(text: &str) -> Option<Wall> {
     fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
-        // `parse` alone would accept a sign.
+        // Require digits only, because `parse` alone would accept a sign.
         let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
         if is_digits { text.parse().ok() } else { None }
     }

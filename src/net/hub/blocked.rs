@@ -129,8 +129,8 @@ impl BlockedCommands {
         (blocked.id, std::mem::replace(&mut *blocked.command, ClientCommand::Lost))
     }
 
-    /// Holds a retried command again. It keeps its position if it waits for the same reason as before.
-    /// Otherwise it is removed and returned.
+    /// Blocks a retried command again. It keeps its position if it waits for the same reason as before. Otherwise
+    /// it is removed and returned.
     pub(super) fn put_back(&mut self, at: usize, later: NotNow) -> Option<NotNow> {
         let blocked = &mut self.list[at];
         match (&mut blocked.reason, &later.consumer) {
@@ -232,7 +232,7 @@ pub(super) fn memory(command: &ClientCommand) -> u64 {
             request.message.memory() as u64
         }
         ClientCommand::Act { action: TransactionAction::Publish(message), .. } => message.memory() as u64,
-        // A commit's messages are counted where they are.
+        // Count only the command itself: the messages of a commit are charged to their transaction.
         _ => size_of::<ClientCommand>() as u64,
     }
 }

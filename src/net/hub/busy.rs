@@ -58,7 +58,8 @@ impl BusyPublishers {
         busy.blocked = now;
         let is_late = has_keep_alive && now.0 - busy.since.0 > LATE_MICROS;
         if is_late {
-            // Unless the socket empties, the publisher is late again after `PASSING_EVERY_MICROS`.
+            // Move `since` so that the publisher is late again after `PASSING_EVERY_MICROS`, unless its socket
+            // empties.
             busy.since = Mono(now.0 - LATE_MICROS + PASSING_EVERY_MICROS);
         }
         is_late

@@ -29,7 +29,7 @@ impl Hub {
         let is_tls = slot.origin.as_ref().is_some_and(|from| from.secure && from.peer != PeerAddress::Local);
         let left_before_login = !slot.peer.is_open() && !self.logins.is_undecided(slot);
         if is_tls && is_between_packets && left_before_login {
-            // Such a peer has often rejected the certificate.
+            // Record a TLS peer that left before its login: it has often rejected our certificate.
             self.rejections.note_peer(
                 slot,
                 &self.broker,
@@ -42,7 +42,7 @@ impl Hub {
             && let Some(wanted) = slot.peer.protocol()
             && let Some((cause, detail)) = wrong_port(slot.input.bytes(), wanted)
         {
-            // A client at the wrong port usually gives up before the login timeout.
+            // Record a client at the wrong port now, since it usually gives up before the login timeout.
             self.rejections.note_peer(slot, &self.broker, cause, &detail, now);
         }
         self.end_by_peer(key, now);
@@ -125,7 +125,7 @@ impl Hub {
         let id = self.slots[key].id;
         self.deliver(id, ClientEvent::Close(reason), now);
         if let Some(key) = self.slots.key(id) {
-            // Delivering `Close` has detached the connection, but the broker must still learn of its loss.
+            // Mark the connection as attached again, which `Close` has undone, so that the broker learns of its loss.
             self.slots[key].attached = true;
             self.end_as_lost(key, now);
         }

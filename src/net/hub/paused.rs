@@ -1,9 +1,9 @@
 //! Connections that are not read until the store has caught up.
 //!
-//! The answers that wait for the store have two marks. Above the first, a connection that adds one is paused
-//! until that answer is durable, or the answers are few again. The command has been carried out, so a pause
+//! The acks that wait for the store have two marks. Above the first, a connection that adds one is paused
+//! until that ack is durable, or the acks are few again. The command has been carried out, so a pause
 //! needs no timeout and ends with a commit, also on a full disk. A consumer's PUBACK and a QoS 0 message have
-//! no answer, and pause nobody. Above the second mark no socket is read.
+//! no ack, and pause nobody. Above the second mark no socket is read.
 //!
 //! One read can cause thousands of copies for each of its messages. So a connection is also paused in front
 //! of its next packet while the broker [is saturated](tidegate_broker::Broker::is_saturated).
@@ -16,7 +16,7 @@ use tidegate_model::ConnId;
 /// The paused connections. Each is here once.
 #[derive(Debug, Default)]
 pub(super) struct Paused {
-    /// The paused connections, oldest first, each with the moment at which its answers are durable.
+    /// The paused connections, oldest first, each with the moment at which its acks are durable.
     list: VecDeque<(ConnId, CommitPoint)>,
     /// Whether the last turn ended although the first connection could have been resumed.
     has_more: bool,

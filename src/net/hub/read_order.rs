@@ -118,7 +118,7 @@ impl ReadOrder {
 
     /// Queues the connection unless it is exempt. Returns whether it is queued.
     pub(super) fn queue(&mut self, slot: &mut Slot, candidate: ReadCandidate, kept: u64, now: Mono) -> bool {
-        // A partial packet may be completed, unless whole ones are blocked.
+        // Exempt a connection with a partial packet, which may complete it, unless other commands are blocked.
         let has_begun = !slot.input.bytes().is_empty() && !candidate.others_are_held;
         let has_turn = match slot.admission.0 {
             State::Known => !candidate.is_busy && !self.exceeds(kept, 12),
@@ -151,7 +151,8 @@ impl ReadOrder {
             let has_begun = |id: ConnId| slots.get(id).is_none_or(|slot| !slot.input.bytes().is_empty());
             let next = match (self.exceeds(kept, 2), others_are_held) {
                 (false, _) => self.queue.front().map(|_| 0),
-                // Memory is short, and completing a partial packet frees its buffer.
+                // Admit only connections with a partial packet while memory is short: completing one frees its
+                // buffer.
                 (true, false) => self.queue.iter().position(|(id, _)| has_begun(*id)),
                 (true, true) => None,
             };

@@ -36,7 +36,7 @@ pub(super) fn received(slot: &Slot, input: &[u8], step: &Step) {
         | Step::Login { used, .. }
         | Step::Authenticate { used, .. }
         | Step::Answered { used } => packets(slot, Direction::Received, &input[..*used]),
-        // The rejection names the other protocol. Its bytes would read as a random packet.
+        // Log no packet for a peer at the wrong port: the bytes of another protocol would decode as nonsense.
         Step::End if is_at_wrong_port(slot, input) => {}
         Step::End => packets(slot, Direction::Rejected, input),
         Step::Incomplete { .. } | Step::Blocked => {}
@@ -72,7 +72,7 @@ pub(super) fn logged_in(slot: &Slot, user: Option<&str>) {
 pub(super) fn ended(slot: &mut Slot, ending: Ending) {
     let was_logged = std::mem::replace(&mut slot.is_end_logged, true);
     if !was_logged && slot.origin.is_some() {
-        // After a rejected login, the closed socket is the first end that is reported.
+        // Report a rejected login as closed by the gateway, although the lost socket is the first end seen here.
         let was_rejected = slot.ending && slot.client.is_none();
         let (_, why) = if was_rejected { Ending::Closed } else { ending }.describe();
         debug!(

@@ -1,7 +1,7 @@
 //! When a connection stops being read, and when it is resumed: [blocked](super::blocked) commands and
 //! [paused](super::paused) connections. A connection is `blocked` exactly as long as it is in one of the two.
 //!
-//! A disk that stalls holds up only the clients that feed the store. Once half of the store's queue is full,
+//! A disk that stalls blocks only the clients that feed the store. Once half of the store's queue is full,
 //! a command that would add messages to it waits like one that finds no room. Everybody else is served:
 //! pings, logins, acknowledgements and messages that are not stored. The other half of the queue is for the
 //! little that they write, and for messages that find no memory to wait in. Only when that is full too does
@@ -71,21 +71,21 @@ impl Hub {
         let waits =
             !self.read_order.exceeds_share(self.small_packet_bytes()) && self.broker.feeds_store(command);
         if waits {
-            // The client now waits for the store, so the pending commit must not be delayed.
+            // Request a commit at once, because the client now waits for the store.
             self.broker.write_at_once();
         }
         waits
     }
 
     /// Blocks a command that cannot run yet. If there is no memory to keep it, the command does not wait for
-    /// its consumer, whose queue spills to disk if it must; and it is refused if it finds no room.
+    /// its consumer, whose queue spills to disk if it must; and it is rejected if it finds no room.
     pub(super) fn block(&mut self, key: usize, later: NotNow, now: Now) -> Executed {
         let NotNow { mut command, consumer } = later;
         if let Some(mut wait) = consumer {
             let slot = &mut self.slots[key];
-            // The acknowledgements of the connection's branches wait behind this command too.
+            // Mark a connection with branches as owing acks, since theirs wait behind this command too.
             wait.owes = slot.peer.stomp().is_some_and(|adapter| !adapter.branches().is_empty());
-            // A large packet is accounted by its reservation.
+            // Charge nothing for a large packet, whose reservation accounts for it already.
             let bytes = if slot.input.has_reservation() { 0 } else { memory(&command) };
             let is_late = self.busy.note_block(slot.id, slot.peer.deadline().is_some(), now.mono);
             let reason = WaitReason::Consumer(wait);
@@ -125,13 +125,13 @@ impl Hub {
         self.blocked.add(self.slots[key].id, command, bytes, reason, self.broker.room_made());
     }
 
-    /// Pauses the connection at `key` if it, or one of its branches, is the `cause` that has added an answer
+    /// Pauses the connection at `key` if it, or one of its branches, is the `cause` that has added an ack
     /// above the high mark. Returns whether it was paused.
     #[cold]
     #[inline(never)]
     pub(super) fn pause_for_answers(&mut self, key: usize, cause: ConnId) -> bool {
         let slot = &self.slots[key];
-        // A pause keeps the rest of the connection's read in a buffer, which needs memory.
+        // Pause only if there is memory to buffer the rest of the read, or the waiting acks are at their limit.
         let has_room = !self.read_order.exceeds_share(self.small_packet_bytes()) || self.answers_are_full();
         let is_cause = self.slots.carrier(cause) == slot.id;
         let pauses = is_cause && !slot.ending && has_room && self.broker.has_many_answers();
@@ -220,7 +220,7 @@ impl Hub {
         any_done
     }
 
-    /// Refuses commands that have waited for room too long. No wait ends while the broker is saturated.
+    /// Rejects commands that have waited for room too long. No wait ends while the broker is saturated.
     pub(super) fn refuse_overdue(&mut self, now: Now) {
         while self.blocked.next_timeout().is_some_and(|at| at <= now.mono) && !self.broker.is_saturated() {
             self.retry(0, false, now);
@@ -282,7 +282,7 @@ impl Hub {
     fn has_to_submit_first(&mut self) -> bool {
         let is_large = self.batch_is_large() || self.broker.is_saturated();
         if is_large {
-            // The batch may be in its hold time, which would also delay the connections that wait here.
+            // End the batch's hold, which would otherwise also delay the connections that wait here.
             self.broker.write_at_once();
         }
         is_large
@@ -293,7 +293,7 @@ impl Hub {
         self.buffers.note_released();
         self.bound_effects(now);
         let Some(key) = self.slots.key(id) else { return };
-        // The client's packets of the meantime are still unread, so its silence counts from now.
+        // Restart the client's silence timer, since the packets that it sent meanwhile are still unread.
         let slot = &mut self.slots[key];
         let goes_on = !slot.ending;
         let times_out = slot.peer.deadline().is_some();
@@ -306,7 +306,7 @@ impl Hub {
             self.note_misbehavior(key, now);
         }
         let Some(key) = self.slots.key(id) else { return };
-        // A large packet has kept its reservation while it waited.
+        // Release or renew the reservation that a large packet has kept while its command waited.
         self.buffers.update_reservation(&mut self.slots, key, &mut self.traffic, now.mono);
         if !self.slots[key].must_wait() {
             self.slots.unblock(id);

@@ -23,7 +23,7 @@ pub(super) fn find(input: &[u8], version: Option<Version>) -> Option<&[u8]> {
         UNSUBSCRIBE => return invalid_filter(body, 0),
         _ => return None,
     };
-    // A topic alias stands for an empty topic.
+    // Accept an empty topic, for which a topic alias stands.
     let is_valid = topic.is_empty() || text(topic).is_some_and(|name| check_topic_name(name).is_ok());
     (!is_valid).then_some(topic)
 }

@@ -16,7 +16,7 @@ pub(super) fn found(known: bool) -> ReasonCode {
     if known { ReasonCode::Success } else { ReasonCode::PacketIdentifierNotFound }
 }
 
-/// The Reason String for the first refused filter; `None` if all are granted.
+/// The Reason String for the first rejected filter; `None` if all are granted.
 pub(super) fn about_filters(outcomes: &[SubscribeOutcome]) -> Option<&'static str> {
     outcomes.iter().find_map(|outcome| match outcome {
         SubscribeOutcome::Granted(_) => None,
@@ -49,13 +49,13 @@ pub(super) fn unsuback_code(existed: &Option<bool>) -> ReasonCode {
     }
 }
 
-/// The reason code and text for a refused login. They reveal nothing to somebody who guesses credentials.
+/// The reason code and text for a rejected login. They reveal nothing to somebody who guesses credentials.
 pub(super) fn refusal(refusal: Refusal, v5: bool) -> (ReasonCode, &'static str) {
     match refusal {
         Refusal::ClientIdInvalid => {
             (ReasonCode::ClientIdentifierNotValid, "the client identifier is not valid")
         }
-        // These are Mosquitto's codes.
+        // Use Mosquitto's reason codes for a missing client ID.
         Refusal::ClientIdMissing if v5 => (ReasonCode::UnspecifiedError, "a client identifier is required"),
         Refusal::ClientIdMissing => (ReasonCode::ClientIdentifierNotValid, ""),
         Refusal::Version => (ReasonCode::UnsupportedProtocolVersion, "this version of MQTT is not accepted"),
@@ -64,7 +64,7 @@ pub(super) fn refusal(refusal: Refusal, v5: bool) -> (ReasonCode, &'static str) 
             (ReasonCode::TopicNameInvalid, "clients cannot publish to the topic of the will")
         }
         Refusal::WillTooLarge if v5 => (ReasonCode::PacketTooLarge, "the payload of the will is too large"),
-        // The return code nearest to "Packet too large" would tell an older client to try again.
+        // Use "Not authorized" for MQTT 3: the code nearest to "Packet too large" would make the client try again.
         Refusal::WillTooLarge => (ReasonCode::NotAuthorized, ""),
         Refusal::NotAuthorized => (ReasonCode::NotAuthorized, "this client may not connect in this way"),
         Refusal::BadCredentials => {

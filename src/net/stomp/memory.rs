@@ -2,8 +2,8 @@
 //!
 //! | what | without room in the pool |
 //! |---|---|
-//! | receipts that are due | the client is not read until they have left; a long identifier is refused |
-//! | open transactions | BEGIN is refused, but for one transaction with short names |
+//! | receipts that are due | the client is not read until they have left; a long identifier is rejected |
+//! | open transactions | BEGIN is rejected, but for one transaction with short names |
 //! | unacknowledged copies of a message for further subscriptions | the connection ends |
 //! | unacknowledged messages of QoS 0 | they are sent without a record, already when the pool is half full |
 //!

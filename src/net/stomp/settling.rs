@@ -20,7 +20,7 @@ impl Settling {
         Self { written: 0, unwritten: VecDeque::new(), shared: BTreeMap::new() }
     }
 
-    /// Notes a delivery that `waiting` subscriptions must acknowledge; `outbox` bytes are unwritten now.
+    /// Records a delivery that `waiting` subscriptions must acknowledge; `outbox` bytes are unwritten now.
     pub(super) fn sent(&mut self, handle: DeliveryHandle, waiting: u16, outbox: usize) {
         match waiting {
             0 => self.unwritten.push_back((self.written + outbox as u64, handle)),

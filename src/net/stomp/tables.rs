@@ -18,7 +18,7 @@ pub(super) struct Tables {
     pub(super) settling: Settling,
     pub(super) replies: Replies,
     pub(super) transactions: Transactions,
-    /// The commands that the broker has not answered yet.
+    /// The commands that the broker has not acknowledged yet.
     pub(super) waiting: VecDeque<PendingCommand>,
     /// The commands that the hub must take before the next frame is decoded.
     pub(super) commands: VecDeque<Routed>,

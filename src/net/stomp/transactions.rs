@@ -1,7 +1,7 @@
 //! STOMP transactions. The broker collects their actions and executes or discards them at the end.
 //!
 //! Acknowledgements of a durable subscription belong to another session, and are part of the transaction all
-//! the same. A prepared transaction cannot hold them, because it outlives the connection.
+//! the same. A prepared transaction cannot include them, because it outlives the connection.
 
 use std::collections::BTreeMap;
 

@@ -71,7 +71,7 @@ impl Adapter {
         }
     }
 
-    /// Records that a frame is answered with an ERROR, which ends the connection.
+    /// Records that a frame is rejected with an ERROR, which ends the connection.
     #[cold]
     pub(super) fn report_frame(&mut self, refused: &Refused) {
         let what = if refused.detail.is_empty() { refused.message } else { &refused.detail };

@@ -74,7 +74,7 @@ impl Framer {
             Protocol::Mqtt => mqtt_packet_length(rest.first),
             Protocol::Stomp => stomp_frame_length(rest),
         };
-        // The position is lost only when the outbox of a broken socket was cleared within a message.
+        // Fall back to the current run if the length is unknown, as after a broken socket's outbox was cleared.
         length.unwrap_or(rest.first.len())
     }
 

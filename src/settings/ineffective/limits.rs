@@ -64,7 +64,8 @@ fn covered(review: Review<'_>, index: usize) -> Option<Finding> {
     let of_bridge = limits.queue_rules[index].client_pattern.strip_prefix(LINK_PREFIX);
     let table = of_bridge.and_then(|name| names::equivalent_table(name, &review.settings.bridges));
 
-    // Moved as it is, the rule would take its omitted limits from `[queue]`, which may drop a backlog.
+    // Advise copying keys before a reorder: the rule would take omitted limits from `[queue]`, and may drop a
+    // backlog.
     let reorder = "move its keys there, if they suit all of that rule's queues. Otherwise copy the keys that it \
                    lacks from that rule, and only then let it precede that rule";
     let remedy = match table {
@@ -125,7 +126,7 @@ fn lost_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Fi
 fn overridden_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Finding> {
     let limits = &review.settings.limits;
     let rule = &limits.queue_rules[index];
-    // Any other pattern also applies to clients.
+    // Check only rules for bridges: any other pattern also applies to clients.
     if !rule.client_pattern.starts_with(LINK_PREFIX) {
         return Vec::new();
     }
@@ -168,7 +169,7 @@ fn rule_with_place(review: Review<'_>, index: usize) -> String {
 /// queue and binds its filters, so one that does no more is sound.
 pub(super) fn of_definitions(review: Review<'_>) -> impl Iterator<Item = Finding> {
     let limits = &review.settings.limits;
-    // Names are distinct, so only a pattern can cover another definition.
+    // Skip the definitions before the first pattern: names are distinct, so only a pattern can cover another.
     let behind_pattern = limits.queue_defs.iter().enumerate().skip_while(|(_, def)| !def.name.contains('*'));
     behind_pattern.filter_map(move |(index, def)| {
         let topic = format!("{QUEUE_PREFIX}{}", def.name);
@@ -195,7 +196,7 @@ pub(super) fn of_definitions(review: Review<'_>) -> impl Iterator<Item = Finding
 }
 
 fn different_keys(def: &QueueDef, other: &QueueDef) -> impl Iterator<Item = &'static str> {
-    // Every field is named, so that a new one cannot be forgotten.
+    // Destructure every field, so that a new one cannot be forgotten in this comparison.
     let QueueDef {
         name: _,
         bind: _,

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use tidegate_model::text::units::{Bound, Count, Size, Span, SpanOrAuto, Volume};
 
-/// Declares a section of the file. Unknown keys are refused, and each key has one of these forms:
+/// Declares a section of the file. Unknown keys are rejected, and each key has one of these forms:
 ///
 /// | form | default | checked by |
 /// |---|---|---|

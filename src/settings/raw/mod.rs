@@ -1,5 +1,5 @@
 //! The configuration file as serde sees it: one struct for each section, every field with its default,
-//! unknown keys refused.
+//! unknown keys rejected.
 //!
 //! A key with a range is checked as it is [declared](declare). [`resolve`](crate::resolve) checks the others,
 //! and all that involves more than one key. What each key means is written once, in `config/tidegate.toml`; a

@@ -93,7 +93,7 @@ fn superseded(
         return check.fail(&path(index, key), what);
     }
 
-    // Files add their tables in order, but a variable or a flag can change any table.
+    // Rank the sources by layer: files add their tables in order, but a variable or a flag can change any table.
     let layer = |source: &KeySource| match source {
         KeySource::Flag(_) => 2,
         KeySource::Variable(_) => 1,
@@ -177,7 +177,7 @@ fn remedy_if_narrower(
     if is_for_bridge {
         selectors.push(format!("bridge = \"{}\"", text::name(queue.bridge())));
     }
-    // The new table must take precedence over this one.
+    // Add the priority to the suggested table also if this one has it, so that the new table takes precedence.
     if is_for_priority || table.priority.is_some() {
         selectors.push(format!("priority = \"{}\"", queue.priority.word()));
     }

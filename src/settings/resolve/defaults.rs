@@ -73,7 +73,7 @@ pub(super) fn filled(limits: &RawLimits, defaults: &BrokerConfig, check: &Check<
     fill("limits.subscriptions_memory_max", &mut all.subscriptions_memory_max.0, subscriptions);
     fill("limits.retained_memory_max", &mut all.retained_memory_max.0, defaults.retained_bytes_max);
 
-    // A total is not halved below the single item that must fit into it.
+    // Keep each total at least as large as the single item that must fit into it.
     let queues = defaults.queue_memory_bytes_max.max(limits.queue_window_max.0);
     let outboxes = defaults.outboxes_bytes_max.max(limits.outbox_max.0);
     let buffers = defaults.read_buffers_bytes_max.max(limits.packet_max.0);
@@ -104,9 +104,9 @@ fn of_small_machine(
     let beside_listeners = fitted_with(listeners);
     let mut defaults = with_connections(fitted_with(&[]), beside_listeners.connections_max);
 
-    // Handshakes are brief, so they may use the third quarter. A configured limit takes none of it.
+    // Size the handshakes by the unconfigured limits. Handshakes are brief, so they may use up to 3/4 of the memory.
     let step_of_listeners = first_fitting(memory, |step| fitted_sum(step, listeners));
-    // As in `not_fitted`, TLS sessions lower no default of the table.
+    // Add the TLS sessions to the ceiling, so that they lower no default, as in `not_fitted`.
     let ceiling = three_quarters(memory) + tls_sessions_bytes(&step_of_listeners, listeners);
     defaults.handshakes_max = handshakes_within(ceiling, &step_of_listeners, &[], listeners);
 

@@ -51,7 +51,7 @@ impl Backlogs {
             return;
         }
 
-        // Skip a queue that cannot be read: whoever needs its messages finds the fault, and reports it.
+        // Skip a queue that cannot be measured: the next read of its messages finds the fault, and reports it.
         let queues = large_queues(shared);
         let footprints = queues.iter().filter_map(|queue| self.measure(shared, queue));
         shared.events.push(StoreEvent::Footprints(footprints.collect()));

@@ -75,7 +75,7 @@ impl BacklogLocation for FileLocation {
 
     fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
         let (file, ()) = self.write(fill, |_| Ok(()))?;
-        // The marker of the file before would make the next start recover this one.
+        // Clear the old file's damage marker, which would make the next start recover the new file.
         file.note_unreadable(false);
         Ok(file)
     }

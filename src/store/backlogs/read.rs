@@ -127,7 +127,7 @@ impl ColdReader {
                     if let (Some(file), Some(Err(error))) = (file, first) {
                         backlogs.fail(shared, file.number, &error);
                     }
-                    // Browsing skips what is unavailable.
+                    // Make a delivery wait for the unavailable file, which keeps the order. Browsing skips the file.
                     if !query.is_browse {
                         return None;
                     }

@@ -93,7 +93,7 @@ impl TimedDisk {
         let idle = self.helpers().idle.pop();
         let helper = idle.map_or_else(Helper::start, Ok)?;
         let (answers, answer) = sync_channel(1);
-        // A helper that has ended gives no answer either.
+        // Ignore a failed send: if the helper thread has ended, the wait for its result fails too.
         let _ = helper.work.send(Box::new(move || drop(answers.send(work()))));
         let answer = answer.recv_timeout(wait);
         let mut helpers = self.helpers();

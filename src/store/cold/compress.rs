@@ -77,7 +77,7 @@ impl Compressor {
         let wanted = (target - target / MARGIN_PART) * before / after;
         let count = ends.partition_point(|end| *end <= wanted).max(1);
         let size = self.compress(&plain[..ends[count - 1]])?;
-        // Large entries cannot fill a page to its end.
+        // Count the page as filled if one more average entry would fill it: large entries always leave a gap.
         let one_more = size / count;
         let fills = size <= target && is_filled(size + one_more, target);
         (fills && saves_enough(ends[count - 1], size)).then_some(count)

@@ -69,7 +69,7 @@ pub(crate) fn copy_tables(
 fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
     copy_table!(source, target, SEGMENT);
     copy_table!(source, target, SEGMENT_INDEX);
-    // A store may lack the filter table.
+    // Copy the filter table only if it exists: a store may lack it.
     if source.open_table(FILTER).is_ok() {
         copy_table!(source, target, FILTER);
     }

@@ -104,7 +104,7 @@ pub(crate) fn create_as(
     let zeroes = vec![0; 1 << 18];
     let end = superblock.ballast_at();
     media.set_len(superblock.cold_at()).map_err(StoreError::io(failed))?;
-    // Written, not just extended: the WAL must never run out of space.
+    // Fill the WAL with zeroes instead of leaving a hole, so that its writes never run out of space.
     let mut at = 0;
     while at < end {
         let n = (end - at).min(zeroes.len() as u64);
@@ -116,7 +116,7 @@ pub(crate) fn create_as(
     let cold = open_cold(media, &superblock, settings, &counters)?;
     cold.create_tables()?;
     cold.close()?;
-    // The superblock comes last: a file without one was never complete.
+    // Write the superblock last, so that an incomplete file has none.
     superblock.write(&**media).map_err(StoreError::io(failed))?;
     Superblock { sequence: superblock.sequence + 1, ..superblock }
         .write(&**media)

@@ -37,7 +37,7 @@ use database::catch_panic::{abandon, guarded};
 use database::{OffsetBackend, Region};
 use segment::SegmentKey;
 
-/// Packed messages, see [`self::segment`].
+/// Segments of messages, see [`self::segment`].
 pub(crate) const SEGMENT: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment");
 /// The [`segment::Index`] of each segment.
 pub(crate) const SEGMENT_INDEX: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_index");
@@ -111,7 +111,7 @@ impl Meta {
             next_queue: u32::try_from(next()?).ok()?,
             newest_wall: Wall(next()?),
             stored_bytes: next()?,
-            // Format 1 has no shared blocks.
+            // Default to 0 if the row ends here: format 1 has no shared blocks.
             next_shared_block: next().unwrap_or(0),
         })
     }
@@ -315,7 +315,7 @@ impl Cold {
         Ok(())
     }
 
-    /// Reopens the database from the disk, because redb refuses everything after an error. If that finds no
+    /// Reopens the database from the disk, because redb fails every call after an error. If that finds no
     /// space, it is repeated while `try_again` returns true, and page loads wait.
     ///
     /// # Errors
@@ -349,7 +349,7 @@ impl Cold {
         let mut guard = self.database.write().unwrap_or_else(PoisonError::into_inner);
         let _ = self.shut(guard.take());
         if let Err(error) = change() {
-            // The old file is still in place, and closing it may have failed.
+            // Reopen the old file from the disk: it is still in place, and closing it may have failed.
             *guard = Some(self.open_from_disk()?);
             return Err(error);
         }
@@ -391,8 +391,8 @@ impl Cold {
                 break;
             }
         }
-        // Compaction leaves no record of the free pages; without one the next opening after a power cut reads
-        // everything.
+        // Commit once more to save the allocator state, which compaction does not. Without it the next opening
+        // after a power cut reads everything.
         let tx = begin_write(database)?;
         tx.commit().map_err(redb_error("commit"))?;
         self.region.count_pages();
@@ -429,7 +429,7 @@ impl Cold {
 
 impl Drop for Cold {
     fn drop(&mut self) {
-        // Closing may find damage once more. After `close` there is nothing left to do.
+        // Close the database through `shut`: redb may hit damage again. After `close` this does nothing.
         let database = self.database.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         let _ = self.shut(database);
     }
@@ -466,7 +466,7 @@ pub(crate) fn read_meta(table: &impl ReadableTable<&'static str, &'static [u8]>)
 pub(crate) fn redb_error<E: Into<redb::Error>>(what: &'static str) -> impl FnOnce(E) -> StoreError {
     move |error| {
         match error.into() {
-            // The kind tells a system error from damage, see `StoreError::is_damage`.
+            // Keep the I/O error, whose kind tells a system error from damage, see `StoreError::is_damage`.
             redb::Error::Io(source) => StoreError::Io { what, source },
             redb::Error::PreviousIo | redb::Error::DatabaseClosed => StoreError::Interrupted { what },
             error => StoreError::Database { what, detail: error.to_string() },

@@ -104,7 +104,7 @@ struct CachedSegment {
     last: Seq,
     /// The buckets that are decoded.
     buckets: Buckets,
-    /// The probe whose possible matches are all decoded; `None` if the whole segment is decoded.
+    /// The skip condition whose possible matches are all decoded; `None` if the whole segment is decoded.
     probe: Option<Arc<Probe>>,
     entries: Arc<Vec<StoredEntry>>,
     /// The memory of `entries`, in bytes.
@@ -188,8 +188,8 @@ impl FileReader {
         until: Seq,
     ) -> Result<(Vec<PageEntry>, Seq), StoreError> {
         let access = source.cold.access()?;
-        // Read first, so that all data is at least as new. The settled runs of older segments may be
-        // forgotten.
+        // Read the generation before any segment, so that all data is at least as new. Cached segments of an
+        // older generation are dropped, since their settled runs may be forgotten.
         let generation = source.cold.generation();
         if std::mem::replace(&mut self.generation, generation) != generation {
             self.kept.clear();
@@ -227,12 +227,12 @@ impl FileReader {
     /// wanted.
     fn segment_at(&mut self, reading: &mut Reading<'_>, next: Seq) -> Result<Found, StoreError> {
         let query = reading.query;
-        // Most pages continue in the segment of the previous one, whose filter was consulted already.
+        // Try the cache first: most pages continue in the previous page's segment, whose filter was consulted.
         let is_for_it = |kept: &CachedSegment| {
             kept.probe == query.probe || (query.probe.is_none() && kept.buckets == ALL)
         };
         let holds = |kept: &CachedSegment| kept.first <= next && next <= kept.last && is_for_it(kept);
-        // A later segment may be cached only because it was read to build its filter.
+        // Bypass the cache for a selector's later segments: one may be cached only to build its filter.
         let must_consult_filter = query.probe.is_some() && next > query.from;
         if !must_consult_filter && let Some(found) = self.cached_with(query.queue, holds) {
             return Ok(found);
@@ -358,7 +358,7 @@ impl FileReader {
                     return Ok(None);
                 };
                 let record = shared_block.slice(place.at as usize..end as usize);
-                // Copied unless it is the whole shared block: the consumer may hold one message for long.
+                // Copy the message out of a larger block, so that a slow consumer does not keep all of it in memory.
                 let record =
                     if record.len() < shared_block.len() { Bytes::copy_from_slice(&record) } else { record };
                 Ok(Message::decode(&record).ok())

@@ -64,7 +64,7 @@ struct Repack {
     end: Seq,
     /// Whether another file may have messages between any two segments, which therefore must not be merged.
     is_scattered: bool,
-    /// Packs to which the old segments referred, once for each.
+    /// Shared blocks to which the old segments referred, once for each.
     released: Vec<u64>,
     added: u64,
     removed: u64,
@@ -82,7 +82,7 @@ impl Tables<'_> {
         let Some(packing) = self.packing.filter(|packing| packing.excess > 0 && !runs.is_empty()) else {
             return Ok(None);
         };
-        // What this checkpoint has written has no settled message in it.
+        // Find where this checkpoint's new segments begin: they have no settled message, and are not repacked.
         let fresh = plan.entries.first().map_or(Seq::MAX, |entry| entry.seq);
         let sparse = self.sparse_segments(plan.queue, runs, fresh)?;
         let chosen = choose(&sparse, packing, SEGMENTS_MAX.saturating_sub(written.packed_segments));
@@ -98,7 +98,7 @@ impl Tables<'_> {
         for shared_block in &repack.released {
             self.release_shared_block(*shared_block, written)?;
         }
-        // With segments in several files the first one here tells nothing of the queue.
+        // Raise the floor to the first segment only if the queue is in one file: another may have older ones.
         let first = if plan.is_scattered { Some(0) } else { self.first_segment(plan.queue)? };
         let first = first.unwrap_or(queue_row.tail);
         let floor = floor_of(queue_row.floor.max(first), runs).min(plan.floor_elsewhere(queue_row.floor));

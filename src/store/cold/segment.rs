@@ -152,7 +152,7 @@ impl Packable for StoredEntry {
     fn expires(&self) -> u64 {
         match &self.body {
             StoredBody::Inline(message) => expiry(message),
-            // The segment does not hold the expiry.
+            // Return the lowest bound: the expiry of a body outside the segment is not known here.
             StoredBody::Chunked(_) | StoredBody::Shared(_) => 0,
         }
     }
@@ -359,7 +359,7 @@ pub(crate) fn unpack_buckets(
                 seq = seq.checked_add(1).ok_or(BadRecord("sequence number"))?;
                 continue;
             }
-            // Copied, because the consumer may hold one message of the segment for long.
+            // Copy the message, so that a slow consumer does not keep the whole segment in memory.
             StoredBody::Inline(Message::decode(&Bytes::copy_from_slice(record))?)
         };
         if is_wanted {

@@ -127,7 +127,7 @@ fn groups(queues: &[QueuePlan]) -> BTreeMap<QueueSet, Vec<&Message>> {
     let mut groups: BTreeMap<QueueSet, Vec<&Message>> = BTreeMap::new();
     for plan in queues {
         for entry in &plan.entries {
-            // Taken out where it is seen first: each message is listed once.
+            // Remove the message from the map at its first queue, so that it is listed only once.
             if let Some(wanting) = wanted.remove(&entry.message.address())
                 && wanting.len() > 1
             {

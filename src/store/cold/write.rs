@@ -105,8 +105,8 @@ pub(crate) fn write_checkpoint(
         tables.write_shares()?;
         filters = tables.write_filters(found, snapshot.is_last, &mut written)?;
         tables.remove_queues(&snapshot.deleted, &mut written)?;
-        // In the table's order each page is written once. In another one the small cache writes a page for
-        // nearly every row.
+        // Sort the rows by key, so that each page is written once. In another order the small cache writes a page
+        // for nearly every row.
         let mut rows: Vec<_> = snapshot.rows.iter().collect();
         rows.sort_unstable_by_key(|((space, key), _)| (*space as u8, key));
         for ((space, key), value) in rows {
@@ -425,7 +425,7 @@ impl<'tx> Tables<'tx> {
         meta.stored_bytes = meta.stored_bytes.saturating_sub(old as u64);
         meta.stored_bytes += value.map_or(0, |value| value.len() + name.len()) as u64;
 
-        // redb merges a nearly empty page with its neighbour only at a removal.
+        // Remove and reinsert a much shorter retained value: redb merges sparse pages only at a removal.
         if let Some(value) = value
             && space == RowSpace::Retained as u8
             && is_much_shorter(value.len(), old.saturating_sub(name.len()))

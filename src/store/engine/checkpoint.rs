@@ -42,7 +42,7 @@ pub enum Outcome {
 /// # Errors
 /// Any failure but a full disk: the store must stop.
 pub fn run(shared: &Shared, backlogs: &Backlogs, mut snapshot: Snapshot) -> Result<Outcome, StoreError> {
-    // Messages must be durable in the backlog files before the main file refers to them.
+    // Write and sync the backlog files first, before the main file refers to their messages (I10).
     let moved = backlogs.write(shared, &mut snapshot);
     let before = Meta { next_shared_block: moved.next_shared_block, ..*shared.meta() };
     match write_own(shared, backlogs, &before, &snapshot) {
@@ -81,7 +81,7 @@ fn finish(shared: &Shared, backlogs: &Backlogs, snapshot: &Snapshot, written: &W
     shared.cold.region().space().note_checkpoint();
     let count = shared.cold.region().page_count();
     let mut hot = shared.hot();
-    // Under one lock, so that moved messages are counted exactly once.
+    // Update the page count under the hot tier's lock, so that moved messages are counted exactly once.
     shared.cold.region().space().note_pages(count);
     written.note_follow_up(shared.cold.region().space(), &mut hot);
     hot.finish(snapshot.point, &written.queues);
@@ -97,8 +97,8 @@ fn finish(shared: &Shared, backlogs: &Backlogs, snapshot: &Snapshot, written: &W
     add(&shared.counters.segments_packed, written.packed_segments);
     shared.make_room(0);
     backlogs.check_capacity(shared);
-    // redb notes pages as free one commit later, and only then can they be given to a ballast that lacks
-    // them.
+    // Request another checkpoint if the ballast is incomplete after a removal: redb lists the pages as free only
+    // one commit later.
     let lacks_ballast = || shared.cold.region().space().excess(shared.scratch.bytes(), 0) > 0;
     let again = written.again || (written.removed > 0 && lacks_ballast());
     Outcome::Done { point: snapshot.point, again }

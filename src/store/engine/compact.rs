@@ -96,7 +96,7 @@ fn copy_cold(
     let access = cold.access()?;
     let source = access.begin_read().map_err(redb_error("begin"))?;
     copy_tables(&source, &*target.access()?, None)?;
-    // Nobody uses the new file yet, so it can be compacted in place.
+    // Compact the new file in place, which blocks nobody: it is not in use yet.
     target.compact()?;
     target.close()
 }
@@ -109,7 +109,7 @@ fn switch_files(
     superblock: &Superblock,
 ) -> Result<(), StoreError> {
     shared.cold.exchange(|| {
-        // No record is written while the worker is locked.
+        // Lock the worker, so that no WAL record is written while the WAL is copied and the file is renamed.
         let worker = worker.lock().unwrap_or_else(PoisonError::into_inner);
         let writer = worker.as_ref().map(|worker| &worker.writer);
         let writer = writer.ok_or_else(|| StoreError::Options("the store was closed".to_owned()))?;
@@ -118,7 +118,7 @@ fn switch_files(
             .map_err(StoreError::io(failed))?;
         successor.sync_data().map_err(StoreError::io(failed))?;
         shared.media.succeed().map_err(StoreError::io("rename the copy of its file")).inspect_err(|error| {
-            // It is unknown which file has the name after a power cut, so nothing may be acknowledged.
+            // Fail the store, so that nothing is acknowledged: a power cut could leave either file under the name.
             shared.fail(&error.to_string());
         })
     })

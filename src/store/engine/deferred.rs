@@ -25,7 +25,7 @@ impl Store {
     /// # Errors
     /// When the file cannot be read.
     pub fn load_deferred_rows(&mut self, recovered: &mut Recovered) -> Result<(), StoreError> {
-        // A checkpoint may have written the WAL's changes meanwhile. Applied again they change nothing.
+        // Apply the WAL's row changes over the stored rows. That is harmless if a checkpoint has written them.
         let mut changes = std::mem::take(&mut self.deferred);
         changes.sort_unstable_by(|one, other| one.0.cmp(&other.0));
         self.shared.cold.for_each_row(|space, key, value| {

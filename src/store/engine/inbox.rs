@@ -16,7 +16,7 @@ pub(crate) const LINGER_BYTES_MAX: u64 = 256 << 10;
 pub enum Item {
     /// A batch to commit.
     Batch(Batch),
-    /// A page request, which is answered once all earlier batches are in the hot tier.
+    /// A page request, which is served once all earlier batches are in the hot tier.
     Load(PageRequest),
     /// Makes the earlier batches urgent.
     Hurry,
@@ -137,7 +137,7 @@ impl Inbox {
             WakeOn::AnyItem => true,
             WakeOn::UrgentItem => state.urgent || state.bytes >= LINGER_BYTES_MAX,
         };
-        // The writer takes the lock as soon as it wakes: it must not find it held.
+        // Unlock before notifying, so that the writer does not wake only to block on the mutex.
         drop(state);
         if wake {
             self.wakeup.notify_all();

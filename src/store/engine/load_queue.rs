@@ -24,7 +24,7 @@ struct Inner {
 
 impl Inner {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Plain data that no panic leaves half changed.
+        // Ignore a poisoned lock: no panic leaves this plain data half changed.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

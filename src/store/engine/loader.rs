@@ -1,4 +1,4 @@
-//! Answers page requests: cold messages first, then hot ones.
+//! Serves page requests: cold messages first, then hot ones.
 //!
 //! The index is read *before* the database, so a message that a checkpoint moves in between is found in the
 //! database.
@@ -97,7 +97,7 @@ fn load(
             },
             Plan::Scratch(query, written) => read_scratch(shared, &query, written)?,
         };
-        // A selector's search returns even an empty page, so that other queues are served in between.
+        // Return even an empty page to a selector's search, so that other queues are served in between.
         if !entries.is_empty() || request.probe.is_some() {
             return Ok(answer(is_whole, entries, next));
         }

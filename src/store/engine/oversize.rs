@@ -26,7 +26,7 @@ pub(crate) fn take_ahead(batch: &mut Batch, bytes_max: u64) -> Vec<Batch> {
     for op in std::mem::take(&mut batch.ops) {
         if matches!(op, Op::SplitPoint) {
             parts.extend([std::mem::take(&mut batch.ops), Vec::new()]);
-            // Something may refer to these queues by now.
+            // Stop treating these queues as new: after a split point a row may refer to them.
             new.clear();
             bytes = 0;
             continue;
@@ -55,7 +55,7 @@ fn goes_ahead(op: &Op, new: &mut HashSet<QueueId>) -> bool {
         Op::Enqueue { targets, .. } => {
             let are_new = targets.iter().all(|target| new.contains(&target.queue));
             if !are_new {
-                // A queue's numbers rise: what comes after this message stays behind it.
+                // Keep later enqueues to these queues behind this message, so that sequence numbers rise.
                 for target in targets {
                     new.remove(&target.queue);
                 }

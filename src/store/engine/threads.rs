@@ -84,8 +84,8 @@ impl WriterThread {
                 worker.checkpoint(Cause::Close);
             }
             if is_checkpoint_done && self.shared.room_report.is_tight() {
-                // Messages were settled during the checkpoint, and a publisher may be waiting for their
-                // space.
+                // Check for another checkpoint at once, since room is tight: a publisher may be waiting for the
+                // space of messages that were settled during the last one.
                 worker.checkpoint(Cause::Threshold);
             }
             if (timed_out && worker.is_idle()) || self.shared.pending_filters.is_full() {
@@ -128,9 +128,9 @@ impl WriterThread {
 /// Also runs after a panic of the thread. Closing the store would otherwise wait for the other threads forever.
 impl Drop for WriterThread {
     fn drop(&mut self) {
-        // Dropping the worker closes the channels to the other threads, which ends them.
+        // Drop the worker, which closes the channels to the other threads and so ends them.
         *self.worker() = None;
-        // The waiting batches will never be committed, so they no longer count as pending.
+        // Reset the pending bytes: the waiting batches will never be committed.
         self.shared.counters.pending_bytes.store(0, Ordering::Relaxed);
     }
 }
@@ -141,7 +141,7 @@ pub(crate) fn run_checkpoints(shared: &Shared, backlogs: &Backlogs, inbox: &Inbo
     let mut files_checked_at = Instant::now();
     let region = shared.cold.region();
     loop {
-        // A compaction may hold the lock for minutes, and the disk must be checked meanwhile.
+        // Poll the backlog files only if the checkpoint lock is free: a compaction may have it for minutes.
         if files_checked_at.elapsed() >= DISK_CHECK_EVERY
             && let Some(_alone) = shared.try_checkpoint_lock()
         {
@@ -164,7 +164,7 @@ pub(crate) fn run_checkpoints(shared: &Shared, backlogs: &Backlogs, inbox: &Inbo
                     shared.make_room(0);
                 }
                 backlogs.check_capacity(shared);
-                // On a nearly full disk other programs are waiting for the space.
+                // Try to shrink the file only now and then, unless other programs need the nearly full disk.
                 if space_checked_at.elapsed() < SPACE_CHECK_EVERY && !region.space().was_nearly_full() {
                     continue;
                 }

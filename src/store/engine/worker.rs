@@ -112,7 +112,7 @@ impl Worker {
             self.scratch_tried = Instant::now();
         }
 
-        // The receipt of an unlogged batch is due as soon as its checkpoint has ended.
+        // Try to commit an unlogged batch first: its receipt is due as soon as its checkpoint has ended.
         if self.writer.has_unlogged() {
             self.commit()?;
         }
@@ -120,7 +120,7 @@ impl Worker {
         let (lacks_room, urgent) = self.stage_all()?;
         self.blocked = lacks_room || self.writer.has_unlogged();
         if self.blocked {
-            // No commit can be delayed now, so the running checkpoint need not be throttled.
+            // Stop throttling the running checkpoint: the writer waits for it, so it can delay no commit.
             self.shared.cold.region().throttle.store(false, Ordering::Relaxed);
         }
 
@@ -143,7 +143,7 @@ impl Worker {
             let mut batch = match item {
                 Item::Batch(batch) => self.first_part(batch),
                 Item::Load(request) => {
-                    // The loader is gone only after a failure that it has reported.
+                    // Pass the page request to the loader thread, which ends early only after a reported failure.
                     self.loads.send(request);
                     continue;
                 }
@@ -193,7 +193,7 @@ impl Worker {
 
     fn commit(&mut self) -> Result<(), StoreError> {
         if let Some(committed) = self.writer.flush()? {
-            // Another thread may have failed the store meanwhile. Then nothing is acknowledged (I7).
+            // Withhold the receipt if another thread has failed the store during the write (I7).
             if self.shared.has_failed() {
                 return Ok(());
             }
@@ -209,7 +209,7 @@ impl Worker {
     pub(crate) fn checkpoint(&mut self, cause: Cause) {
         if let Some(snapshot) = self.writer.start_checkpoint(cause) {
             let hurry = matches!(cause, Cause::Close | Cause::Room(_)) || self.writer.has_unlogged();
-            // The thread is gone only after a failure that it has reported.
+            // Ignore a failed send: the checkpoint thread ends early only after a failure that it has reported.
             let _ = self.jobs.send(Job { snapshot, hurry });
         }
     }

@@ -109,7 +109,7 @@ impl Extents {
             let extent = self.extents.get(at).filter(|extent| extent.begins != NONE)?;
             Some(self.start + at as u64 * EXTENT_BYTES + u64::from(extent.begins))
         };
-        // No message begins in an extent within a large message, so use the next extent in which one does.
+        // Start at the first extent in which a message begins: those within a large message have none.
         let found = (after.saturating_sub(1)..self.extents.len()).find_map(begins).unwrap_or(self.end);
         let (read_to, at) = self.cursor;
         if read_to <= seq && at > found { at } else { found }

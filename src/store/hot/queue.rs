@@ -250,7 +250,7 @@ impl HotQueue {
         if self.is_settled_partly(first, end) {
             return Err(Inconsistency("a settled run overlaps an earlier one"));
         }
-        // Only what was enqueued can be settled, and replay sees enqueues first.
+        // Reject a run beyond the tail: only what was enqueued can be settled, and replay sees enqueues first.
         if end > self.tail {
             return Err(Inconsistency("a settled run ends behind the queue's tail"));
         }
@@ -360,7 +360,7 @@ impl HotQueue {
         if self.entries.is_empty() {
             self.hot_first = self.tail;
         }
-        // Frees the memory of a past burst, even if the queue never runs empty.
+        // Shrink a mostly unused deque, to free the memory of a past burst even if the queue never runs empty.
         let used = self.entries.len();
         let places = self.entries.capacity();
         if places > SPARE_PLACES_MAX && used < places / 8 {
@@ -389,7 +389,7 @@ impl HotQueue {
             }
         }
         self.drop_below_floor();
-        // Spare places are bounded for all queues together only if each checkpoint frees them.
+        // Shrink the deque at each checkpoint, which bounds the spare capacity of all queues together.
         self.entries.shrink_to(2 * self.entries.len());
         self.pass_empty_segments();
     }

@@ -16,7 +16,7 @@ pub(super) fn copy_pages(image: &mut Vec<u8>, now: &[u8], change: &Change, is_wr
     for page in offset / PAGE..(offset + data.len() as u64).div_ceil(PAGE) {
         let from = (page * PAGE) as usize;
         let to = ((page + 1) * PAGE) as usize;
-        // A later truncation may have removed the page.
+        // Copy only the part of the page that still exists: a later truncation may have removed it.
         if let Some(there) = now.get(from..to.min(now.len()))
             && is_written(page)
         {

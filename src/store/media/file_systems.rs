@@ -63,11 +63,11 @@ impl Volatile {
 
 /// How a store's file gets its blocks. This goes by behaviour, since FUSE and overlays hide the file system.
 pub(crate) fn blocks(file: &File) -> Blocks {
-    // The ballast is never written, so the file has a hole unless `fallocate` has filled it.
+    // Return `Sparse` for a file with a hole. Its unwritten ballast is one, unless `fallocate` has filled it.
     let Some(whole) = file.metadata().ok().filter(|of| of.blocks() * 512 >= of.len()) else {
         return Blocks::Sparse;
     };
-    // A hole of one byte behind the end frees nothing.
+    // Test for hole support by punching one byte behind the end of the file, which frees nothing.
     let punched = fallocate(file, FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE, whole.len(), 1);
     if punched != Err(Errno::OPNOTSUPP) {
         return Blocks::Sparse;
@@ -89,7 +89,7 @@ pub(crate) fn file_bytes_max(file: &File) -> Option<u64> {
 /// file.
 pub(crate) fn write_in_place(file: &File) {
     if fstatfs(file).is_ok_and(|found| kind(&found) == BTRFS) {
-        // If this is refused, the file stays copy-on-write.
+        // Ignore a failure to set NOCOW: the file then stays copy-on-write.
         let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
     }
 }
@@ -106,7 +106,7 @@ pub fn volatile(path: &Path) -> Option<Volatile> {
 }
 
 fn kind(found: &StatFs) -> u64 {
-    // A signed word of the machine's size.
+    // Keep the low 32 bits of the file system's magic number: `f_type` is a signed machine word.
     found.f_type as u64 & u64::from(u32::MAX)
 }
 
@@ -115,7 +115,7 @@ fn is_overlay_in_memory(path: &Path) -> io::Result<bool> {
     if let Some(found) = upper.and_then(|upper| statfs(upper).ok()) {
         return Ok(matches!(kind(&found), TMPFS | RAMFS));
     }
-    // The upper folder was mounted before the root and cannot be seen from here.
+    // Fall back to the kernel's arguments: an upper folder that was mounted before the root is not visible.
     let words = std::fs::read_to_string("/proc/cmdline")?;
     Ok(words.split_whitespace().any(|word| OVERLAY_WORDS.iter().any(|known| word.starts_with(known))))
 }

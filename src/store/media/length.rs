@@ -31,13 +31,13 @@ impl Length {
 
     /// The most bytes that redb's pages and a ballast of `ballast` bytes may use, if the pages take `used`.
     pub(super) fn usable_bytes(&self, used: u64, ballast: u64) -> u64 {
-        // An empty store takes messages, also on a disk with less free space than `disk_reserve`.
+        // Allow at least the ballast's size, so that an empty store takes messages even below `disk_reserve`.
         let least = self.region.saturating_add(self.free).clamp(ballast, 2 * ballast);
         let growable = growable(self.room()).max(least).min(growable(self.region_max));
         let most = self.region.max(growable);
         match self.blocks {
             Blocks::Sparse | Blocks::ByLength => most,
-            // Free pages are no room here.
+            // Cap by the disk's free space: each write needs new blocks here, so free pages are no room.
             Blocks::ByWrite => most.min(used.saturating_add(self.free)),
         }
     }

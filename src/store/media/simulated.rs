@@ -7,7 +7,7 @@
 //!
 //! A sync that fails is that of Linux: pages that could not be written are dropped and written no more,
 //! readers see them all the same until the cache forgets them, and the WAL's handle and the database's are
-//! told once each.
+//! notified once each.
 
 mod refusals;
 mod successor;
@@ -348,7 +348,7 @@ impl SimMedia {
             written: state.written.clone(),
             is_noted: state.is_noted,
             is_stale: state.is_stale,
-            // A new handle is told of a write-back error only if no handle has seen it yet.
+            // Report a write-back error to the new handles only if no handle has seen it yet, as Linux does.
             errors: Errors { told: [state.errors.told[0].max(state.errors.told[1]); 2], ..state.errors },
             ..State::default()
         };
@@ -455,7 +455,7 @@ impl Media for SimMedia {
                 state.drop_some_pages(is_full);
             }
             state.power.burn()?;
-            // The interlude is removed while it runs, because its own writes would call it again.
+            // Take the write hook out while it runs, because its own writes would call it again.
             match &state.interlude {
                 Some((from, _)) if offset >= *from => state.interlude.take(),
                 _ => None,
@@ -494,7 +494,7 @@ impl Media for SimMedia {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut state = self.state();
         state.check()?;
-        // As on ext4, pages that are reserved behind the end stay only if the file grows.
+        // Free the pages behind the new end, reserved ones too, unless the file grows. ext4 does the same.
         if len <= state.now.len() as u64 {
             state.used.retain(|page| page * PAGE < len);
             state.race_with_rival();
@@ -522,7 +522,7 @@ impl Media for SimMedia {
         for page in offset / PAGE..(offset + len).min(state.now.len() as u64) / PAGE {
             state.used.remove(&page);
             if state.written.remove(&page) {
-                // Durable at once, which is the worst that can happen to a page that is still needed.
+                // Zero the page in the durable image too: the worst case for a page that is still needed.
                 let State { now, durable, .. } = &mut *state;
                 let bytes = (page * PAGE) as usize..((page + 1) * PAGE) as usize;
                 for old in [now, durable].into_iter().filter_map(|image| image.get_mut(bytes.clone())) {

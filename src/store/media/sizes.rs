@@ -48,7 +48,7 @@ pub fn was_left_open(path: &Path) -> bool {
 
 /// Opens a store's file without locking it.
 fn to_read(path: &Path) -> Option<RealFile> {
-    // Opening a pipe would block.
+    // Open only a regular file: opening a pipe would block.
     if !path.is_file() {
         return None;
     }
@@ -63,7 +63,7 @@ pub fn room_for_new(path: &Path) -> Option<u64> {
     }
     let path = std::path::absolute(path).ok()?;
     let disk = path.ancestors().find_map(|folder| rustix::fs::statvfs(folder).ok())?;
-    // A new store takes over the file of an interrupted creation.
+    // Count the file of an interrupted creation as room, because a new store takes it over.
     let unfinished = with_suffix(&path, UNFINISHED_SUFFIX).metadata().map_or(0, |file| file.blocks() * 512);
     (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(unfinished))
 }

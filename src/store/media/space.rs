@@ -168,7 +168,7 @@ impl Space {
     /// The bytes of free pages that the file keeps at its end when it shrinks. On a nearly full disk they
     /// are all that the next outage can count on.
     pub(crate) fn kept_bytes(&self) -> u64 {
-        // The last poll counts too, because the first blocks that a compaction frees end the shortage.
+        // Count a shortage at the last poll too, because the first blocks that a compaction frees end it.
         let is_short = self.was_nearly_full() || self.is_nearly_full();
         if !is_short || self.blocks == Blocks::ByWrite {
             return 0;
@@ -190,7 +190,7 @@ impl Space {
     /// redb finds when it is reopened. So the WAL's content fits, as it does elsewhere through the ballast.
     pub(crate) fn extend(&self, bytes: u64) -> io::Result<()> {
         let end = self.cold_at + bytes;
-        // A length beyond the limit would make the kernel raise SIGXFSZ.
+        // Report a full disk before the file exceeds its size limit, at which the kernel would raise SIGXFSZ.
         if self.media.size_max().is_some_and(|most| end > most) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -199,7 +199,7 @@ impl Space {
             return Ok(());
         }
         if self.blocks == Blocks::ByLength {
-            // FAT may have blocks behind the end of the file: the headroom.
+            // Count the file's allocated blocks as room too: on FAT the headroom may lie behind its end.
             let most = self.media.occupied()?.max(size).saturating_add(self.media.free_space()?);
             if end > most {
                 let step = (most - size).min(self.ballast_bytes()) / BLOCK_BYTES * BLOCK_BYTES;
@@ -219,7 +219,7 @@ impl Space {
     /// not touch the disk.
     pub fn room(&self, more: u64) -> Room {
         let most = self.pages_max.load(Ordering::Relaxed);
-        // An empty file takes messages, however small its bound is.
+        // Keep at most half of the bound for the ballast, so that an empty file always takes messages.
         let kept = self.ballast_bytes().min(self.file_bytes_max.saturating_sub(self.spare_pages.end) / 2);
         let total = most.saturating_sub(kept + most / RESERVE_PART);
         let used = self.pages.load(Ordering::Relaxed).saturating_add(more);
@@ -275,7 +275,7 @@ impl Space {
         if self.allocate_headroom(&mut state, disk, need) {
             disk = self.measure(&mut state, scratch_bytes).unwrap_or(disk);
         }
-        // Beyond the free space, the file grows only by what a write takes from the ballast.
+        // Cap the need at a nearly full disk's free space: beyond it, writes take blocks from the ballast.
         let need = if self.is_scarce(disk.free) { need.min(disk.free) } else { need };
         let left = |bound: u64| {
             let bound = bound.min(self.file_bytes_max.saturating_sub(INDEX_BYTES_MAX));
@@ -374,7 +374,7 @@ impl Space {
             goes_on(state.held, lost)
         });
         if goes_on(state.held, lost) {
-            // Headroom behind the end of the file cannot be punched out, but setting the length frees it.
+            // Set the file's length again to free the headroom behind its end, which cannot be punched out.
             self.move_to_ballast(&mut state, || self.media.set_len(self.media.size()?));
         }
         true
@@ -397,8 +397,8 @@ impl Space {
         let mut state = self.state();
         let held = std::mem::take(&mut state.held);
         state.headroom = 0..0;
-        // A start on a full disk may not have recognized the blocks. A medium that cannot give blocks back
-        // fails here and keeps them: nothing is lost by that.
+        // Punch out the whole ballast, even what is not counted: a start on a full disk may not have recognized
+        // its blocks. A medium that cannot punch holes keeps them, and loses nothing.
         let freed = self.freed_by(|| self.media.release(self.spare_pages.end, self.ballast_bytes()));
         freed.is_ok_and(|freed| freed > 0 || held > 0)
     }
@@ -462,7 +462,7 @@ impl Space {
         let used = self.pages.load(Ordering::Relaxed);
         let room = self.pages_max.load(Ordering::Relaxed).saturating_sub(used.saturating_add(need));
         let mut bytes = self.ballast_bytes();
-        // By halves, so that a small change of the room does not move it.
+        // Halve the headroom until it fits, so that a small change of the room does not move it.
         while bytes > room / 2 {
             bytes /= 2;
         }
@@ -477,7 +477,7 @@ impl Space {
         let is_allocated = state.headroom.start <= wanted.start && wanted.end <= state.headroom.end;
         let bytes = wanted.end - wanted.start;
         let fits = (disk.taken + bytes).saturating_add(need) <= disk.limit;
-        // A disk that became nearly full by this would not get the ballast in return.
+        // Allocate no headroom that would make the disk nearly full: the ballast could then not be allocated.
         let would_fill_disk = self.is_scarce(disk.free.saturating_sub(bytes));
         if bytes == 0 || is_allocated || !fits || would_fill_disk {
             return false;
@@ -517,7 +517,7 @@ impl Space {
         let taken = occupied.saturating_sub(state.held);
         let share = pool.saturating_sub(reserve);
         if free >= reserve {
-            // On a disk that is nearly full the file keeps its claim to what it has given back.
+            // Let the file's claim shrink only if space is plentiful: else it keeps what it has given back.
             let is_plenty = free - reserve >= reserve.saturating_add(self.ballast_bytes());
             let whole = (taken + self.cold_at - self.spare_pages.start).min(share);
             state.owned = if is_plenty { whole } else { state.owned.max(whole) };
@@ -557,7 +557,7 @@ impl Space {
         let bytes = to - state.held;
         match self.media.reserve(at, bytes) {
             Ok(()) => state.held = to,
-            // A part may have been reserved.
+            // Release the range after a failure, because a part of it may have been reserved.
             Err(_) => drop(self.media.release(at, bytes)),
         }
     }

@@ -88,7 +88,7 @@ pub(crate) fn salvage(
         replay.record(record)?;
     }
     if let Some(last) = records.last() {
-        // A crash has interrupted these moves.
+        // Take back the moves of uncommitted transactions that are still open: a crash has interrupted them.
         let unfinished: Vec<QueueId> = replay.uncommitted.keys().copied().collect();
         for id in unfinished {
             replay.take_back(id, last.lsn)?;
@@ -295,7 +295,7 @@ impl Replay<'_> {
     /// Makes the queue ready for the message `seq`. The numbers that it lacks before that are a hole, if a
     /// gap explains them.
     fn reach(&mut self, id: QueueId, seq: Seq, lsn: Lsn) -> Result<(), StoreError> {
-        // An unknown queue below `first_new` was deleted before the checkpoint, and is not created again.
+        // Create a missing queue only from `first_new` on: an older one was deleted before the checkpoint.
         if id >= self.first_new && !self.hot.queues.contains_key(&id) {
             self.hot.apply(Op::CreateQueue { queue: id }, lsn, true)?;
         }
@@ -306,7 +306,7 @@ impl Replay<'_> {
             self.found.holes.entry(id).or_default().push(Hole { numbers: tail..seq, settled_below: 0, fits });
         }
         if !fits && seq - tail > SKIPPED_MAX {
-            // The broker leaves out so many numbers only when nothing waits: a gap held the settlements.
+            // Settle all older messages, as the gap must have: the broker skips so far only in an empty queue.
             self.settle_in_wal(id, 0..tail, lsn)?;
             self.change(id, |queue| queue.lose(&[(queue.floor.min(tail), tail)], 0, 0));
         }
@@ -339,7 +339,7 @@ impl Replay<'_> {
         let is_new = id >= self.first_new && !self.hot.queues.contains_key(&id);
         if is_new || self.hot.queues.get(&id).is_some_and(|queue| run.end > queue.tail) {
             self.reach(id, run.end, lsn)?;
-            // The gap may have held further messages.
+            // Allow another hole at the queue's next enqueue: the gap may have contained further messages.
             self.found.continued.remove(&id);
         }
         let holes = self.found.holes.get_mut(&id).into_iter().flatten();
@@ -351,8 +351,8 @@ impl Replay<'_> {
             let op = Op::Settle { queue: id, first: run.start, count: run.end - run.start, bytes };
             return self.hot.apply(op, lsn, true);
         }
-        // `bytes` counts messages that are not there, so it tells nothing of the cold tier's part: that
-        // stays.
+        // Settle only the run's messages in the WAL. `bytes` includes missing messages, so it does not tell the
+        // size of the cold tier's part, which stays.
         self.settle_in_wal(id, run, lsn)
     }
 
@@ -372,17 +372,17 @@ impl Replay<'_> {
 
     /// Returns a lower bound on the lost messages, and what the broker has to know.
     fn finish(mut self, head: Lsn) -> Result<(u64, Salvage), StoreError> {
-        // A checkpoint knows of settlements beyond its place in the WAL. New messages must not get these
-        // numbers.
+        // Advance each tail past its settled numbers, so that new messages do not reuse them (I2): a checkpoint
+        // knows of settlements beyond its place in the WAL.
         let ahead = self.hot.queues.iter().filter(|(_, queue)| settled_end(queue) > queue.tail);
         let ends: Vec<_> = ahead.map(|(id, queue)| (*id, settled_end(queue))).collect();
         for (id, end) in ends {
             self.skip(id, end, head)?;
         }
-        // Nor may a new queue get the number of one that rows behind the gap refer to.
+        // Skip as many queue IDs as the gaps can have created: rows behind a gap may refer to them.
         let unknown = u32::try_from(self.found.gap_bytes / CREATE_BYTES_MIN).unwrap_or(u32::MAX);
         self.hot.next_queue = self.hot.next_queue.max(1).saturating_add(unknown);
-        // One message may have been in all queues, so the largest number is the bound, not the sum.
+        // Take the largest loss of any queue, not the sum: one message may have been in all queues.
         let mut messages: u64 = 0;
         for (id, holes) in &self.found.holes {
             let Some(queue) = self.hot.queues.get(id) else { continue };
@@ -396,7 +396,7 @@ impl Replay<'_> {
             }
             messages = messages.max(lost);
         }
-        // What an unfinished move holds gets to its targets after all.
+        // Subtract the messages that unfinished moves still have: they get to their targets after all.
         let moves = self.moving.iter().filter_map(|id| self.hot.queues.get(id));
         let messages = messages.saturating_sub(moves.map(|queue| queue.total().0).sum::<u64>());
         let Findings { continued, prepared_later, .. } = self.found;

@@ -52,7 +52,7 @@ impl EventQueue {
         self.wake_driver();
     }
 
-    /// As [`push`](Self::push), for the answer to `request`.
+    /// As [`push`](Self::push), for the response to `request`.
     pub(crate) fn push_page(&self, request: &PageRequest, page: Page) {
         let excess_bytes = page.memory().saturating_sub(request.memory());
         let mut waiting = self.lock();

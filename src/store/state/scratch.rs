@@ -64,7 +64,7 @@ impl Scratch {
             let most = file
                 .size_max()
                 .map_or(u32::MAX, |bytes| u32::try_from(bytes / EXTENT_BYTES).unwrap_or(u32::MAX));
-            // Only one thread writes.
+            // Ignore the result: only the writer thread creates the file, so the cell is still empty.
             let _ = self.file.set((file, most));
         }
         Ok(())
@@ -133,7 +133,7 @@ impl Scratch {
                 extents.free.pop()
             };
             let Some(place) = place else { return };
-            // If the file system cannot punch holes, the extent is still reused.
+            // Ignore a failure to punch the hole: the extent can be reused all the same.
             let _ = file.release(u64::from(place) * EXTENT_BYTES, EXTENT_BYTES);
             self.extents().empty.push(place);
         }

@@ -38,7 +38,7 @@ pub(crate) fn read_scratch(
     let mut runs = query.runs.as_slice();
     while cursor.at < written.end && next < query.until && !page.is_full(query) {
         let Some((seq, record)) = cursor.next(at_once).map_err(StoreError::io(failed))? else {
-            // All that is left there was settled meanwhile, or the queue is gone.
+            // End the page here: the remaining messages were settled meanwhile, or the queue was deleted.
             return Ok((page.entries, next));
         };
         if seq >= query.until {
@@ -60,7 +60,7 @@ pub(crate) fn read_scratch(
 }
 
 fn bad_data(why: &str) -> io::Error {
-    // Not `InvalidData`, which would mark the main file as damaged.
+    // Avoid the error kind `InvalidData`, which would mark the main file as damaged.
     io::Error::other(format!("it returns other data than was written ({why})"))
 }
 
@@ -87,7 +87,7 @@ impl Cursor<'_> {
             self.bytes = self.read(len as u64)?;
         }
         if self.bytes.len() < len {
-            // The queue may be gone meanwhile.
+            // Treat an empty read as the end, since the queue may be deleted. A short one means a wrong length.
             return if self.bytes.is_empty() { Ok(None) } else { Err(bad_data("a length")) };
         }
         let record = self.bytes.slice(..len);
@@ -100,7 +100,7 @@ impl Cursor<'_> {
     fn decode(&self, record: &Bytes) -> io::Result<(DeliveryOptions, Message)> {
         let mut input = &record[HEAD_BYTES..];
         let decoded = DeliveryOptions::decode(&mut input).and_then(|options| {
-            // Copied unless it is the whole buffer: the consumer may hold one message for long.
+            // Copy the message out of a larger buffer, so that a slow consumer does not keep all of it in memory.
             let alone = self.bytes.len() == record.len();
             let own = if alone { record.slice_ref(input) } else { Bytes::copy_from_slice(input) };
             Ok((options, Message::decode(&own)?))

@@ -84,7 +84,7 @@ pub(crate) fn decode_publish<'a>(
     let qos = Qos::from_bits(first_byte >> 1 & 0x03).ok_or(Malformed::Qos)?;
     let mut dup = first_byte & 0x08 != 0;
     if dup && qos == Qos::AtMostOnce {
-        // MQTT 3.1 says nothing about DUP here, so it means nothing.
+        // Ignore DUP at QoS 0 in MQTT 3.1, which does not define it. Later versions forbid it.
         if version != Version::V31 {
             return Err(Malformed::DupAtQos0.into());
         }
@@ -145,7 +145,7 @@ fn connack<'a>(rules: Rules<'_>, reader: &mut Reader<'a>) -> Result<Connack<Prop
         }
     };
     let session_present = match (rules.version, flags) {
-        // Reserved and without meaning in MQTT 3.1.
+        // Ignore the CONNACK flags in MQTT 3.1, where that byte is reserved.
         (Version::V31, _) | (_, 0) => false,
         (_, 1) if !reason.is_error() => true,
         _ => return Err(Malformed::AcknowledgeFlags.into()),

@@ -35,8 +35,7 @@ fn read_protocol(reader: &mut Reader<'_>) -> Result<(Version, bool), DecodeError
     }
 }
 
-/// The version to answer in when CONNECT itself is faulty: the one it names, or the nearest for an unknown
-/// level.
+/// The version of the CONNACK for a faulty CONNECT: the one it names, or the nearest for an unknown level.
 pub(crate) fn version_to_answer_in(body: &[u8]) -> Option<Version> {
     match read_protocol(&mut Reader::new(body)) {
         Ok((version, _)) => Some(version),

@@ -339,7 +339,7 @@ impl<P: PropertyList, C: IntoIterator<Item = ReasonCode> + Clone> Encode for Sub
     fn write_body(&self, version: Version, _: usize, out: &mut Vec<u8>) {
         put_packet_id(out, self.packet_id);
         put_properties(out, version, &self.properties);
-        // Before MQTT 5.0 there is one failure code, 0x80 (MQTT 3.1.1, 3.9.3).
+        // Cap the reason codes at 0x80 before MQTT 5.0: it is the only failure code (MQTT 3.1.1, 3.9.3).
         let highest = if version.is_v5() { u8::MAX } else { ReasonCode::UnspecifiedError.byte() };
         out.extend(self.reasons.clone().into_iter().map(|reason| reason.byte().min(highest)));
     }

@@ -23,45 +23,45 @@ pub enum Received<'a> {
         /// within the limits, so that a driver may make its buffer exactly this large.
         needed: usize,
     },
-    /// A packet is complete but its turn has not come; nothing was consumed. Either CONNECT is not answered
-    /// yet, or the client has `inflight_publishes_max` messages unacknowledged. The driver stops reading and
-    /// calls again after it has written CONNACK or an acknowledgement.
+    /// A packet is complete but its turn has not come; nothing was consumed. Either CONNACK is not written yet,
+    /// or the client has `inflight_publishes_max` messages unacknowledged. The driver stops reading and calls
+    /// again after it has written CONNACK or an acknowledgement.
     Blocked,
 }
 
 /// A packet that the connection's state allows.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Event<'a> {
-    /// The client logs in. Answer with `accept` or `refuse`, or first with `continue_authentication`.
+    /// The client logs in. Respond with `accept` or `reject_login`, or first with `authenticate`.
     Connect(Connect<'a>),
-    /// A message. QoS 1 is answered with `puback`, QoS 2 with `pubrec`.
+    /// A message. QoS 1 is acknowledged with `puback`, QoS 2 with `pubrec`.
     Publish(InboundPublish<'a>),
     /// A message again whose identifier is still in use, not to be published a second time `[MQTT-4.3.3-10]`.
     Duplicate {
         /// The message.
         packet_id: PacketId,
-        /// What to answer.
+        /// The acknowledgement to write.
         answer: DuplicateAnswer,
     },
     /// The client has taken a QoS 1 message.
     Puback(Ack<Properties<'a>>),
-    /// The client has taken a QoS 2 message. Answer with `pubrel`, unless the reason is an error
+    /// The client has taken a QoS 2 message. Respond with `pubrel`, unless the reason is an error
     /// `[MQTT-4.3.3-4]`.
     Pubrec(Ack<Properties<'a>>),
-    /// The client releases a QoS 2 message. Answer with `pubcomp` `[MQTT-4.3.3-11]`.
+    /// The client releases a QoS 2 message. Respond with `pubcomp` `[MQTT-4.3.3-11]`.
     Pubrel {
         /// The packet.
         ack: Ack<Properties<'a>>,
-        /// Whether the identifier was in use; if not, the answer's reason is `PacketIdentifierNotFound`.
+        /// Whether the identifier was in use; if not, PUBCOMP's reason is `PacketIdentifierNotFound`.
         known: bool,
     },
     /// The client is done with a QoS 2 message.
     Pubcomp(Ack<Properties<'a>>),
-    /// Answer with `suback` `[MQTT-3.8.4-1]`.
+    /// Acknowledge with `suback` `[MQTT-3.8.4-1]`.
     Subscribe(Subscribe<Properties<'a>, SubscribeFilters<'a>>),
-    /// Answer with `unsuback` `[MQTT-3.10.4-4]`.
+    /// Acknowledge with `unsuback` `[MQTT-3.10.4-4]`.
     Unsubscribe(Unsubscribe<Properties<'a>, TopicFilters<'a>>),
-    /// Answer with `pingresp` `[MQTT-3.12.4-1]`.
+    /// Respond with `pingresp` `[MQTT-3.12.4-1]`.
     Ping,
     /// The client leaves. Every later call of `receive` is a violation `[MQTT-3.14.4-2]`. The will is
     /// discarded unless the reason is `DisconnectWithWill` or another error `[MQTT-3.14.4-3]`.
@@ -70,10 +70,10 @@ pub enum Event<'a> {
     Auth(Auth<Properties<'a>>),
 }
 
-/// What the repetition of a message calls for.
+/// How a resent PUBLISH is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DuplicateAnswer {
-    /// Nothing: the first copy is still on its way, and its acknowledgement answers both.
+    /// Nothing: the first copy is still in flight, and its acknowledgement covers both.
     Pending,
     /// PUBREC was sent already, now or on an earlier connection: `pubrec` again, with success.
     Pubrec,

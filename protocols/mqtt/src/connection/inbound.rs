@@ -25,7 +25,7 @@ const COUNTED: u8 = 0x04;
 /// itself.
 const BESIDE: u8 = 0x08;
 
-/// The limits that identifiers are held to.
+/// The limits on identifiers in use.
 #[derive(Clone, Copy)]
 struct Window {
     version: Version,
@@ -43,11 +43,11 @@ pub(super) struct InboundIds {
 /// What to do with an incoming PUBLISH, judged by its packet identifier and the quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PublishAdmission {
-    /// New: publish it and note the identifier.
+    /// New: publish it and record the identifier.
     New,
     /// New as well, though its identifier belongs to a QoS 2 message that was not released.
     Beside,
-    /// Known: answer it. If it does not count against the quota yet, it does from now on.
+    /// Known: acknowledge it. If it does not count against the quota yet, it does from now on.
     Duplicate(DuplicateAnswer),
     /// The PUBLISH stays unread until an earlier message frees its identifier or a place in the quota.
     Wait,
@@ -67,7 +67,7 @@ impl InboundIds {
         self.table.release_memory();
     }
 
-    /// Notes a message of an earlier connection whose PUBREC was sent. It does not count against the quota,
+    /// Records a message of an earlier connection whose PUBREC was sent. It does not count against the quota,
     /// which starts anew with the connection (MQTT 5.0, 4.9).
     pub(super) fn seed(&mut self, id: PacketId) {
         self.table.set(id, AWAIT_RELEASE);
@@ -91,8 +91,8 @@ impl InboundIds {
             (Qos::AtLeastOnce, PENDING_1) if dup => Ok(PublishAdmission::Duplicate(DuplicateAnswer::Pending)),
             (Qos::ExactlyOnce, PENDING_2) => Ok(PublishAdmission::Duplicate(DuplicateAnswer::Pending)),
             (Qos::ExactlyOnce, AWAIT_RELEASE) => Ok(PublishAdmission::Duplicate(DuplicateAnswer::Pubrec)),
-            // Small clients of the older versions use one identifier for everything; they have to wait for
-            // themselves.
+            // Delay a PUBLISH that reuses an identifier before MQTT 5.0, instead of rejecting it: small clients
+            // use one identifier for all messages.
             (Qos::AtLeastOnce, PENDING_1) | (_, RELEASED) if !window.version.is_v5() => {
                 Ok(PublishAdmission::Wait)
             }
@@ -100,9 +100,8 @@ impl InboundIds {
         }
     }
 
-    /// A device that has lost what it knew of its session counts identifiers from 1 again and will never
-    /// release the QoS 2 message of its former life. Refusing it would shut it out for as long as its session
-    /// is kept.
+    /// A device that has lost its session state counts identifiers from 1 again, and will never release its
+    /// earlier QoS 2 message. Rejecting the new message would lock it out for as long as its session is kept.
     #[cold]
     fn judge_beside(
         &self,
@@ -203,7 +202,8 @@ impl InboundIds {
                 if error {
                     return self.finish(id);
                 }
-                // Before MQTT 5.0 only what the server owes counts: it is what unblocks the client.
+                // Free the quota at PUBREC before MQTT 5.0: a blocked client is not read, so it could not free it
+                // by PUBREL.
                 let counted = state & COUNTED;
                 let keeps_count = version.is_v5();
                 if counted != 0 && !keeps_count {
@@ -238,7 +238,7 @@ impl InboundIds {
 }
 
 impl Connection {
-    /// Notes the QoS 2 messages of a resumed session whose PUBREC was sent and whose PUBREL is missing, so
+    /// Records the QoS 2 messages of a resumed session whose PUBREC was sent and whose PUBREL is missing, so
     /// that their repetition is recognised `[MQTT-4.3.3-10]`. The caller bounds their number; each takes up
     /// to 16 bytes.
     pub fn seed_inbound(&mut self, ids: impl IntoIterator<Item = PacketId>) {

@@ -1,4 +1,4 @@
-//! CONNECT, its answer, and extended authentication.
+//! CONNECT, CONNACK, and extended authentication.
 
 use super::event::{Event, Violation};
 use super::outbound::SendError;
@@ -234,7 +234,7 @@ impl Connection {
         .collect()
     }
 
-    /// Writes CONNACK with an error and ends the conversation. `details` may hold a reason string, a server
+    /// Writes CONNACK with an error and ends the connection. `details` may hold a reason string, a server
     /// reference and user properties; they are dropped if they do not fit. Before MQTT 5.0 the nearest return
     /// code is sent.
     pub fn refuse(&mut self, out: &mut Vec<u8>, reason: ReasonCode, details: impl PropertyList) {
@@ -256,7 +256,7 @@ impl Connection {
             false => ReasonCode::UnspecifiedError,
         };
         let connack = |properties| Connack { session_present: false, reason, properties };
-        // A client that takes no CONNACK learns it from the closed connection.
+        // Ignore a CONNACK that exceeds the client's packet limit: closing the connection tells it too.
         let _ = self.send_diagnosed(out, &details, connack);
     }
 
@@ -300,7 +300,7 @@ impl Connection {
         self.extras.as_deref()?.authentication_method.as_deref()
     }
 
-    /// Writes what the version lets a server say about a violation, and ends the conversation. In MQTT 5.0
+    /// Writes what the version lets a server say about a violation, and ends the connection. In MQTT 5.0
     /// that is a reason code with a text, in DISCONNECT once the client is accepted and in CONNACK before; in
     /// older versions CONNACK, where the fault has a code, or nothing (MQTT 5.0, 4.13; MQTT 3.1.1, 3.1.4 and
     /// 4.8).

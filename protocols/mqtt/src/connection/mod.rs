@@ -1,4 +1,4 @@
-//! The server's end of one network connection: what the conversation on the wire needs, and nothing of the
+//! The server's end of one network connection: what the wire protocol needs, and nothing of the
 //! session.
 //!
 //! # Call order
@@ -10,7 +10,7 @@
 //!    authentication any number of [`Connection::authenticate`] before. Until then `receive` reports
 //!    `Blocked` for what the client sends ahead `[MQTT-3.1.4-5]`. A resumed session calls
 //!    [`Connection::seed_inbound`] right before `accept`.
-//! 4. Answers and messages through the writing methods, which append packets to a buffer of the caller. They
+//! 4. Acks and messages through the writing methods, which append packets to a buffer of the caller. They
 //!    give back the client's quota, so an acknowledgement is written through the connection that its message
 //!    came from.
 //! 5. [`Connection::check_deadline`] when [`Connection::deadline`] has passed. Both use the caller's
@@ -45,16 +45,16 @@ use inbound::InboundIds;
 /// Bytes of a large packet whose arrival counts as a sign of life.
 const PROGRESS_BYTES_MIN: u32 = 1024;
 
-/// How far the conversation has come.
+/// The phase of the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Nothing but CONNECT is allowed `[MQTT-3.1.0-1]`.
     AwaitConnect,
-    /// CONNECT has arrived and is not answered.
+    /// CONNECT has arrived, and CONNACK is not written yet.
     Login,
     /// The client was accepted.
     Open,
-    /// The conversation is over.
+    /// The connection has ended.
     Closed,
 }
 
@@ -144,7 +144,8 @@ impl Connection {
             self.note_progress(input.len(), now);
             return Ok(Received::Incomplete { needed: consumed });
         };
-        // Each arm builds its outcome in place: moving a large enum costs more than decoding a small message.
+        // Return PUBLISH and rare packets straight from their arms: moving the large event enum costs more than
+        // decoding a small message.
         let event = match (frame.packet_type, decode_bare_ack(body)) {
             (PacketType::Publish, _) => return self.receive_publish(&frame, body, now),
             (PacketType::Puback, Some(ack)) => Event::Puback(ack),
@@ -263,7 +264,7 @@ impl Connection {
         self.version_known.then_some(self.version)
     }
 
-    /// Whether the client was accepted and the conversation goes on.
+    /// Whether the client was accepted and the connection has not ended.
     #[inline]
     pub fn is_open(&self) -> bool {
         self.phase == Phase::Open
@@ -290,12 +291,12 @@ impl Connection {
         self.response_information
     }
 
-    /// Whether answers may hold reason strings and user properties (MQTT 5.0, 3.1.2.11.7).
+    /// Whether acknowledgements may hold reason strings and user properties (MQTT 5.0, 3.1.2.11.7).
     pub fn wants_problem_information(&self) -> bool {
         self.problem_information
     }
 
-    /// The end of a conversation in which something that must be said does not fit into the client's packets.
+    /// The violation for a client whose Maximum Packet Size is too small for a packet that it must get.
     pub fn too_small_a_client(&self) -> Violation {
         Violation::ClientPacketSize(self.client_packet_bytes_max)
     }
@@ -305,8 +306,8 @@ impl Connection {
         self.inbound.in_flight()
     }
 
-    /// The limit for the packet at the front of the input. What follows CONNECT waits for the answer in the
-    /// driver's buffer and is held to the limit of its own time.
+    /// The size limit for the packet at the front of the input. What follows CONNECT waits for CONNACK in the
+    /// driver's buffer, and gets the limit of an open connection.
     #[inline]
     fn packet_bytes_max(&self, input: &[u8]) -> u32 {
         match self.phase {
@@ -326,7 +327,7 @@ impl Connection {
             (Phase::AwaitConnect, other) => Err(Violation::NotConnected(other)),
             (Phase::Login, PacketType::Connect) => Err(Violation::SecondConnect),
             (Phase::Login, PacketType::Auth | PacketType::Disconnect) => Ok(true),
-            // [MQTT-3.1.2-30]
+            // Reject other packets before CONNACK if CONNECT named an authentication method [MQTT-3.1.2-30].
             (Phase::Login, other) if self.authentication_method().is_some() => {
                 Err(Violation::Unexpected(other))
             }
@@ -394,7 +395,7 @@ impl Connection {
             Packet::Subscribe(subscribe) => Ok(Event::Subscribe(subscribe)),
             Packet::Unsubscribe(unsubscribe) => Ok(Event::Unsubscribe(unsubscribe)),
             Packet::Pingreq => {
-                // A client pings when it has nothing else to say.
+                // Free the table of packet identifiers if it is empty: a ping shows that the client is idle.
                 self.inbound.release_memory();
                 Ok(Event::Ping)
             }

@@ -53,7 +53,7 @@ impl Connection {
     }
 
     /// Writes PUBREC. With an error it gives the quota back and ends the exchange (MQTT 5.0, 4.9). Otherwise
-    /// like [`Connection::puback`]. Before MQTT 5.0 there are no errors: do not take them for a way to refuse
+    /// like [`Connection::puback`]. Before MQTT 5.0 there are no errors: do not take them for a way to reject
     /// a message.
     pub fn pubrec(
         &mut self,
@@ -90,7 +90,7 @@ impl Connection {
         due
     }
 
-    /// Writes PUBREL for a message of the server `[MQTT-4.3.3-4]`. The answer to a PUBREC whose identifier is
+    /// Writes PUBREL for a message of the server `[MQTT-4.3.3-4]`. The response to a PUBREC whose identifier is
     /// not known has `PacketIdentifierNotFound` for its reason (MQTT 5.0, 3.6.2.1).
     ///
     /// # Errors
@@ -148,7 +148,7 @@ impl Connection {
         Ok(Packet::Pingresp.encode(self.version, out)?)
     }
 
-    /// Ends the conversation. Writes DISCONNECT in MQTT 5.0 `[MQTT-3.14.0-1]`; if the client is not accepted
+    /// Ends the connection. Writes DISCONNECT in MQTT 5.0 `[MQTT-3.14.0-1]`; if the client is not accepted
     /// yet, CONNACK with the reason instead; nothing in other cases. `details` may hold a reason string, a
     /// server reference and user properties; they are dropped if they do not fit.
     pub fn disconnect(&mut self, out: &mut Vec<u8>, reason: ReasonCode, details: impl PropertyList) {
@@ -160,7 +160,7 @@ impl Connection {
         self.phase = Phase::Closed;
     }
 
-    /// Ends the conversation without a last packet.
+    /// Ends the connection without a last packet.
     pub fn close(&mut self) {
         self.phase = Phase::Closed;
     }
@@ -226,7 +226,7 @@ impl Connection {
             }
         };
         match sent {
-            // A new alias stands beside its topic, and a known one may be longer than it.
+            // Retry without a topic alias if the packet is too large: an alias can make a PUBLISH longer.
             Err(SendError::TooLarge { .. }) => self.write_publish(out, header, payload_len),
             sent => sent,
         }
@@ -258,7 +258,7 @@ impl Connection {
             true => reason,
             false => ReasonCode::UnspecifiedError,
         };
-        // A client that takes no DISCONNECT learns it from the closed connection.
+        // Ignore a DISCONNECT that exceeds the client's packet limit: closing the connection tells it too.
         let _ = self.send_diagnosed(out, &details, |properties| Disconnect { reason, properties });
     }
 
@@ -272,7 +272,7 @@ impl Connection {
         diagnostics: impl PropertyList,
     ) {
         if reason == ReasonCode::Success && diagnostics.encoded_len() == Ok(0) {
-            // Nearly all are these four bytes, in every version (MQTT 5.0, 3.4.2.1).
+            // Write a plain success ack directly: it is four bytes in every version (MQTT 5.0, 3.4.2.1).
             let [high, low] = packet_id.get().to_be_bytes();
             return out.extend_from_slice(&[kind.first_byte(), 2, high, low]);
         }

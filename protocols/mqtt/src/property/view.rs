@@ -151,7 +151,7 @@ impl<'a> Iterator for PropertiesIter<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Property<'a>> {
-        // The block was checked as a whole, so an error is its end and nothing else.
+        // End the iteration at a read error: the block was validated, so that can only be its end.
         Property::read(&mut self.reader).ok()
     }
 }

@@ -108,7 +108,7 @@ impl Decoder {
                 Ok(Decoded::Frame { frame, consumed: start + extent.len })
             }
             None if start > 0 => {
-                // The gap need not stay in the buffer for the frame's sake.
+                // Report the line ends before an incomplete frame as consumed, so that the buffer can drop them.
                 *self = self.restarted();
                 Ok(Decoded::Gap { consumed: start })
             }
@@ -207,7 +207,7 @@ impl Decoder {
         let window = &rest[..rest.len().min(usize::from(max) + 2)];
         let end = memchr(b'\n', window);
         let line = &window[..end.unwrap_or(window.len())];
-        // Another protocol is recognised by its first bytes.
+        // Accept only capital letters as a command, so that another protocol fails at its first bytes.
         let name = line.strip_suffix(b"\r").unwrap_or(line);
         if !name.iter().all(u8::is_ascii_uppercase) {
             return Err(Malformed::CommandLine.into());
@@ -287,7 +287,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Refuses a body that is too long before any of it has arrived. The first header of the name counts.
+    /// Rejects a body that is too long before any of it has arrived. The first header of the name counts.
     fn take_content_length(
         &mut self,
         syntax: Syntax,
@@ -305,7 +305,7 @@ impl Decoder {
             return Ok(());
         }
         let max = limits.body_bytes_max;
-        // Digits fail to parse only if the number is too large.
+        // Treat a parse error as an exceeded body limit: the value is all digits, so it has overflowed.
         match value.parse::<u32>() {
             Ok(length) if length <= max => self.content_length = Some(length),
             _ => return Err(LimitExceeded::BodyBytes { max }.into()),
@@ -335,7 +335,7 @@ impl Decoder {
         match (self.command.is_some_and(Command::has_body), self.content_length) {
             (true, Some(length)) => self.measured_body(rest, length),
             (true, None) => self.body_until_nul(rest, limits),
-            // What STOMP 1.0 means by a body of other frames is not said.
+            // Skip a body on a frame that should have none: STOMP 1.0 does not forbid one.
             (false, _) if self.version == Version::V10 => {
                 let extent = self.body_until_nul(rest, limits)?;
                 Ok(extent.map(|extent| Extent { body: self.body..self.body, ..extent }))
@@ -410,8 +410,8 @@ fn check_header_bytes(line: &[u8], total: usize, limits: &DecodeLimits) -> Resul
 
 /// The version that CONNECT or CONNECTED names; 1.0 does not know the header.
 fn named_version(command: Command, lines: &str) -> Result<Version, Malformed> {
-    // What turns out to be of STOMP 1.0 is read with names trimmed: a padded header must not come to light
-    // there only.
+    // Look for the version header with names trimmed, as STOMP 1.0 reads them. Otherwise a padded one would be
+    // missed here, and found once the frame counts as 1.0.
     let headers = Headers::new(lines, Syntax::V10);
     match command {
         Command::Connected => match headers.get("version") {

@@ -97,7 +97,7 @@ impl<'o> FrameWriter<'o> {
         self.header(name, "")?;
         self.out.pop();
         let mut escaped = Escaped { out: self.out, syntax: self.syntax, error: None };
-        // An error of the formatter is an error of the escaping below, or of a broken Display.
+        // Ignore the formatter's result: an escaping error is kept in `escaped.error`, and checked next.
         let _ = escaped.write_fmt(value);
         if let Some(error) = escaped.error {
             return Err(error);

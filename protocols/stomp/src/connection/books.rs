@@ -1,5 +1,4 @@
-//! What a connection keeps of a conversation that goes on. An idle one has none of it, and takes no memory
-//! for it.
+//! The tables of a connection. An idle connection has none of them, and takes no memory for them.
 
 use super::needless_acks::IgnoredAck;
 use super::receipts::Receipts;

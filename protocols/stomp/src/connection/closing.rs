@@ -1,4 +1,4 @@
-//! The end of a conversation: ERROR, then close, always.
+//! The end of a connection: ERROR, then close, always.
 
 use super::event::{ReceiptTag, Violation};
 use super::{Connection, Phase};
@@ -22,9 +22,9 @@ pub struct Failure<'a> {
 const UNSPECIFIED: &str = "error";
 
 impl Connection {
-    /// Writes what a violation calls for and ends the conversation: ERROR, with the receipt of the frame that
+    /// Writes what a violation calls for and ends the connection: ERROR, with the receipt of the frame that
     /// has caused it. Receipts of earlier frames are written first if they are not long in coming; see
-    /// [`Connection::is_closed`]. Does nothing once the conversation is ending.
+    /// [`Connection::is_closed`]. Does nothing once the connection is ending.
     pub fn reject(&mut self, out: &mut Vec<u8>, violation: &Violation, now: u64) {
         if matches!(self.phase, Phase::Closing | Phase::Closed) {
             return;
@@ -38,10 +38,10 @@ impl Connection {
         self.close_with(out, &failure, receipt.as_deref(), versions, now);
     }
 
-    /// Writes ERROR and ends the conversation: the login is refused, a frame cannot be processed, or the
-    /// server wants to part. `receipt` is that of the frame at fault; it goes into ERROR, and receipts of
-    /// later frames are never written. Those of earlier frames are written first if they are not long in
-    /// coming; see [`Connection::is_closed`]. Does nothing if ERROR was written or waits already.
+    /// Writes ERROR and ends the connection: the login is rejected, a frame cannot be processed, or the server
+    /// disconnects the client. `receipt` is that of the frame at fault; it goes into ERROR, and receipts of later
+    /// frames are never written. Those of earlier frames are written first if they are not long in coming; see
+    /// [`Connection::is_closed`]. Does nothing if ERROR was written or waits already.
     pub fn fail(&mut self, out: &mut Vec<u8>, receipt: Option<ReceiptTag>, failure: &Failure<'_>, now: u64) {
         if self.phase == Phase::Closed || self.books.last_words.is_some() {
             return;
@@ -60,7 +60,7 @@ impl Connection {
     ) {
         let mut error = Vec::new();
         if self.write_error(&mut error, failure, receipt, versions).is_err() {
-            // Only the texts of the caller can be at fault: a receipt has come out of a header.
+            // Fall back to a generic ERROR: only the caller's texts can fail to encode, not the receipt.
             let plain = Failure { message: UNSPECIFIED, detail: UNSPECIFIED };
             let _ = self.write_error(&mut error, &plain, receipt, versions);
         }
@@ -88,7 +88,7 @@ impl Connection {
         frame.end(body.as_bytes())
     }
 
-    /// Notes that the frame with this receipt is processed, and writes the receipts that can leave: its own
+    /// Records that the frame with this receipt is processed, and writes the receipts that can leave: its own
     /// as soon as those before it have left. Returns whether the receipt was due.
     pub fn receipt(&mut self, out: &mut Vec<u8>, tag: ReceiptTag) -> bool {
         let due = self.books.receipts.complete(tag);
@@ -122,12 +122,12 @@ impl Connection {
             frame.header("receipt-id", id)?;
             frame.end(b"")
         });
-        // What came out of a header goes into one.
+        // Encoding the RECEIPT cannot fail, because its id was decoded from a valid header.
         debug_assert!(written.is_ok());
         self.end_frame(out);
     }
 
-    /// Nothing more is read. The conversation is over when the last receipt is written.
+    /// Nothing more is read. The connection ends when the last receipt is written.
     pub(super) fn end_reading(&mut self) {
         self.phase = if self.books.receipts.is_empty() { Phase::Closed } else { Phase::Closing };
     }

@@ -1,4 +1,4 @@
-//! CONNECT and its answer.
+//! CONNECT and CONNECTED.
 
 use super::event::{Connect, Event, Violation};
 use super::inbound::invalid;

@@ -48,7 +48,7 @@ impl Connection {
 
     /// The ACK or NACK that the last [`Event::HeartBeat`] stands for, if it stands for one.
     pub fn take_ignored_ack(&mut self) -> Option<IgnoredAck> {
-        // Only a change allocates the books, which an idle connection's heart-beat must not do.
+        // Read before writing: a write allocates the tables, which an idle connection's heart-beat must not.
         let ignored = self.books.ignored_ack?;
         self.books.ignored_ack = None;
         Some(ignored)

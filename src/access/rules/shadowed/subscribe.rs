@@ -31,7 +31,8 @@ impl Search<'_> {
             set.overlaps(allow, deny, &deny.topic) && self.witnesses.any_client([allow, deny], is_granted)
         };
 
-        // Above an `allow` that it limits, the `deny` works, unless all of its clients get past it.
+        // Find the `allow` rules that may overlap the `deny`. If it limits a later one, it is reported only when
+        // an earlier one lets all of its clients past.
         let near = self.allows.near(deny, &deny.topic)?;
         let closes_queues = deny.denies_all_topics() && !deny.exactly && self.is_allowed_later(at, QUEUES);
         let limits_later_allow = self.is_allowed_later(at, &deny.topic) || closes_queues;

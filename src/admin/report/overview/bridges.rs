@@ -16,7 +16,7 @@ pub struct BridgeView {
     pub name: String,
     /// What became of the bridge's messages since the gateway started.
     pub ledger: Terms,
-    /// Queued messages that wait for an unmetered link, because of `budget.hold_low`.
+    /// Queued messages that wait for an unmetered uplink, because of `budget.hold_low`.
     pub held: u64,
     /// Age of the oldest message that is to be sent, not counting those in `held`.
     pub oldest_ms: Option<u64>,
@@ -89,7 +89,7 @@ pub struct LinkView {
     pub waiting: u64,
     /// Estimated seconds for the backlog to drain, once the bridge is connected.
     pub drain_s: Option<u64>,
-    /// Counters of the connection, and remarks on it.
+    /// Counters of the connection, and warnings about it.
     pub activity: LinkActivity,
 }
 
@@ -123,7 +123,7 @@ pub struct LinkActivity {
     pub reconnects: u64,
     /// Length of the outage that the open connection has ended; `None`: offline, or there was none.
     pub ended_outage_ms: Option<u64>,
-    /// What an operator should know about the central broker; sentences for a person.
+    /// Warnings about the central broker; sentences for a person.
     pub remarks: Vec<String>,
     /// What the bridge has packed. `None`: it has no `pack`.
     pub pack: Option<PackStatus>,

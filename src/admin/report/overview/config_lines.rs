@@ -38,7 +38,8 @@ impl ConfigLines {
     pub fn reserve_advice(&self, space_bytes: u64) -> Option<String> {
         let limits = &self.limits;
         let empty = EmptyStore { wal_bytes: limits.wal_bytes, queue_bytes_max: limits.store_queue_bytes_max };
-        // A file at its largest size gives messages far more than half of what is not fixed.
+        // Detect a store limited by `disk_max`: it gives messages far more than half of the space beyond its
+        // fixed part.
         let is_at_max = |max: u64| max.saturating_sub(empty.fixed_bytes()) / 2 <= space_bytes;
         if space_bytes >= limits.disk_reserve_bytes || limits.disk_bytes_max.is_some_and(is_at_max) {
             return None;
@@ -80,7 +81,7 @@ impl ConfigLines {
     pub(super) fn full_bridge_remedy(&self, bridge: &str, status: &Status) -> Option<String> {
         let queue = self.dropping_queue(bridge, status)?;
         let limit = self.queue_limit(QueueKind::Bridge, &queue)?;
-        // Even a queue that rejects messages drops those that nobody can keep, such as wills.
+        // Advise only a higher limit if the policy drops nothing: even `reject` drops messages such as wills.
         if !self.drops_by_policy(&queue) {
             return Some(format!("Raise {limit}."));
         }

@@ -118,7 +118,7 @@ impl Day {
             end -= within;
         }
         let has_expired_minutes = self.minutes.keys().next().is_some_and(|first| first < kept.start());
-        // Minutes lie in the future after the clock was set back.
+        // Detect minutes in the future, which remain after the clock was set back.
         let has_future_minutes = self.minutes.keys().next_back().is_some_and(|newest| newest > kept.end());
         if has_expired_minutes || has_future_minutes {
             self.minutes.retain(|minute, _| kept.contains(minute));
@@ -166,7 +166,7 @@ impl Day {
             steps[((minute - begin) / step) as usize].add(*sample);
         }
         let known: Vec<u8> = steps.iter().map(|step| u8::from(*step != Sample::default())).collect();
-        // What waited before a gap was still on the disk during it.
+        // Carry the backlog over steps without a record: those messages were still on the disk.
         for at in 1..steps.len() {
             if known[at] == 0 {
                 steps[at].waiting = steps[at - 1].waiting;

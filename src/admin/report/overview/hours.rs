@@ -132,7 +132,7 @@ impl Hours {
     pub(crate) fn note(&mut self, now: u64, sample: Hour) {
         let number = number(now);
         if self.known.back().is_none_or(|last| last.number < number) {
-            // The hour that has ended is due if it has minutes that were not stored yet.
+            // Mark the hour that has ended for storing, if it has minutes that were not stored yet.
             if let Some(last) = self.known.back()
                 && last.minutes % ROW_MINUTES > 0
             {

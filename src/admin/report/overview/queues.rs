@@ -218,7 +218,7 @@ impl QueueView {
             && let Some(activity) = &mut self.activity
             && let Some(link) = link
         {
-            // The link also counts the jobs of named queues.
+            // Cap the link's in-flight count at the queue's length: it includes the jobs of named queues.
             activity.in_flight = link.activity.in_flight.min(self.messages);
             activity.connected = u64::from(!link.is_offline());
             activity.offline = u64::from(link.is_offline());

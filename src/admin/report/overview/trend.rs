@@ -115,7 +115,7 @@ impl Trend {
         let Some(since) = status.links_of(&bridge.name).filter_map(|link| link.connected_since).min() else {
             return self.samples.clear();
         };
-        // Samples from before this connection would mix an outage's growth into the trend.
+        // Discard the samples from before this connection: they would mix an outage's growth into the trend.
         let oldest = since.saturating_sub(status.started_wall).max(now.saturating_sub(SAMPLE_MILLIS_MAX));
         self.samples.retain(|(at, _)| *at >= oldest);
         if self.samples.back().is_none_or(|(at, _)| now.saturating_sub(*at) >= SAMPLE_MILLIS_MIN) {

@@ -132,7 +132,7 @@ impl Uplink {
                 };
                 return;
             }
-            // A connection has come and gone since the last sample.
+            // End the recorded outage: the link has connected and dropped again since the last sample.
             recorded.is_ongoing = false;
         }
         let millis = match offline_ms {

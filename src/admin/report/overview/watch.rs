@@ -246,7 +246,7 @@ impl Watch {
         let passed = self.last_totals.since(self.minute_totals.replace(self.last_totals).unwrap_or_default());
         let waiting = std::mem::take(&mut self.peak_waiting);
         let was_offline = std::mem::take(&mut self.was_offline);
-        // A sample at the start or at a stop has only seconds. They count as a minute only to keep their outage.
+        // Count the few seconds at a start or a stop as a minute only if a bridge was offline, to keep that outage.
         let minutes = if passed.uptime_ms < 30_000 && !was_offline { 0 } else { minutes };
         let hour = Hour {
             number: 0,
@@ -292,13 +292,13 @@ impl Watch {
         let room_bytes = room_bytes.filter(|room| *room > 0)?;
         let outage = self.minutes.iter().rev().take_while(|minute| minute.offline).count();
         if outage > 0 && self.connections.are_up() {
-            // The backlog of the outage is being sent.
+            // Give no forecast while the backlog of an outage is being sent.
             return None;
         }
         let last = self.minutes.len().saturating_sub(1);
         let mut span = last.min(FORECAST_MINUTES_MAX);
         if outage > 0 {
-            // The minutes before the outage would understate how fast the disk fills now.
+            // Measure only within the outage: earlier minutes would understate how fast the disk fills now.
             span = span.min(outage - 1);
         }
         if span < FORECAST_MINUTES_MIN {
@@ -377,7 +377,7 @@ impl Watch {
         }
     }
 
-    /// Notes that the problem `short` exists at the uptime `now`. Returns the uptime when it began.
+    /// Records that the problem `short` exists at the uptime `now`. Returns the uptime when it began.
     pub(crate) fn since(&mut self, short: &str, now: u64) -> u64 {
         self.known.retain(|known| now.saturating_sub(known.seen) < KNOWN_MILLIS);
         if let Some(known) = self.known.iter_mut().find(|known| known.short == short) {

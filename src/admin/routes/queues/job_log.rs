@@ -100,7 +100,7 @@ impl JobLog {
     }
 
     fn jobs(&self) -> MutexGuard<'_, Jobs> {
-        // The jobs are consistent between any two calls, so a poisoned lock does no harm.
+        // Ignore a poisoned lock: the jobs are consistent between any two calls.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

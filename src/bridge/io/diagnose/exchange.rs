@@ -30,7 +30,7 @@ pub(crate) struct Exchange<'a> {
     started: Instant,
     /// The stream and the number of the test's pack.
     sequence: Sequence,
-    /// The unpacker's answer to the test's pack, once it has arrived.
+    /// The unpacker's receipt for the test's pack, once it has arrived.
     receipt: Option<pack::Outcome>,
 }
 
@@ -132,7 +132,7 @@ impl<'a> Exchange<'a> {
     ) -> Result<(), Failure> {
         let sending = async {
             self.send_all(&mut connection, topic, report).await?;
-            // Without RETAIN, so that the gateway's real reports stay.
+            // Publish a test message on each report topic, without RETAIN, so that the gateway's real reports stay.
             for (topic, tag) in report_topics.iter().zip(3..) {
                 let test = message(topic, TEST_PAYLOAD, Tag(tag));
                 self.publish(&mut connection, Step::Fleet, &test, report).await?;
@@ -144,7 +144,7 @@ impl<'a> Exchange<'a> {
         result
     }
 
-    /// Sends a pack without messages, and disconnects. A running unpacker answers it and publishes nothing.
+    /// Sends a pack without messages, and disconnects. A running unpacker acknowledges it and publishes nothing.
     pub(crate) async fn send_empty_pack(
         &mut self,
         mut connection: Connection,
@@ -181,7 +181,7 @@ impl<'a> Exchange<'a> {
     }
 
     async fn disconnect(&mut self, mut connection: Connection) {
-        // A session that the test has made would hide from the bridge that its own was lost.
+        // End a session that the test has created, or the bridge would not notice that its own session was lost.
         let forget = self.client_id == ClientId::Test || !connection.is_resumed;
         if self.session.send(&Request::Leave { forget }, self.now(), &mut connection.socket.output).is_ok() {
             connection.socket.close().await;
@@ -263,7 +263,8 @@ impl<'a> Exchange<'a> {
             self.session.send(&Request::Send(message.clone()), self.now(), &mut connection.socket.output);
         sent.map_err(|error| failure(Fault::Other, error.to_string()))?;
         let millis = self.config.ack_timeout_millis;
-        // An unpacker that a rule of the central broker feeds has no subscription, yet may send a receipt.
+        // Require a subscriber only for a pack without receipts: an unpacker that a rule of the central broker
+        // feeds has no subscription.
         let needs_subscriber = step == Step::Pack && self.config.receipt_topic().is_none();
         let answer = async {
             loop {
@@ -333,7 +334,7 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Whether a missing right can be why a broker of this `kind` has refused the test message. NATS always says
+/// Whether a missing right can be why a broker of this `kind` has rejected the test message. NATS always says
 /// so. Other brokers may give a vague error instead.
 fn fault_of_refusal(how: Refused, kind: Kind) -> Fault {
     match how {
@@ -343,7 +344,7 @@ fn fault_of_refusal(how: Refused, kind: Kind) -> Fault {
     }
 }
 
-/// The same for the end of the connection. Some brokers, such as RabbitMQ, answer a missing right that way.
+/// The same for the end of the connection. Some brokers, such as RabbitMQ, report a missing right that way.
 fn fault_of_close(cause: Cause, kind: Kind) -> Fault {
     let may_be_denial = matches!(cause, Cause::Closed | Cause::MessageRefused | Cause::Dismissed);
     if may_be_denial && kind != Kind::Nats { Fault::Rejected } else { Fault::NotAccepted }

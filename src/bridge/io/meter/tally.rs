@@ -86,7 +86,7 @@ impl Tally {
         self.crossed = WireBytes { sent: syns_within(elapsed) * self.syn_bytes(), received };
     }
 
-    /// Counts a TCP handshake that is abandoned without an answer after `elapsed`.
+    /// Counts a TCP handshake that is abandoned without a response after `elapsed`.
     pub fn handle_unanswered(&mut self, elapsed: Duration, counters: Option<&TcpCounters>) {
         let syns = counters.map_or(syns_within(elapsed), |counters| counters.segments_out);
         self.crossed.sent = syns * self.syn_bytes();
@@ -126,7 +126,7 @@ impl Tally {
         let sacks = (counters.retransmitted * SACKS_PER_LOSS).min(counters.segments_in);
         let arrived = counters.received_bytes + headers(counters.segments_in) + sacks * SACK_BYTES;
         self.crossed = WireBytes { sent, received: arrived + lost_of(arrived, counters) };
-        // The reading already includes the peer's FIN, if that has arrived.
+        // Count one segment less for the close if the peer's FIN has arrived, since the reading includes it.
         self.close_segments = if counters.is_closed_by_peer { CLOSE_SEGMENTS - 1 } else { CLOSE_SEGMENTS };
     }
 
@@ -160,7 +160,7 @@ fn syns_within(elapsed: Duration) -> u64 {
 
 /// The bytes that were sent down in addition to those that have `arrived`. A retransmission shows a loss on
 /// the way up, or on the way down if the peer had the segment already; the higher of the two rates counts.
-/// One duplicate shows nothing: TCP sends it as a probe when an acknowledgement is late.
+/// One duplicate shows nothing: TCP sends it as a tail loss probe when an acknowledgement is late.
 fn lost_of(arrived: u64, counters: &TcpCounters) -> u64 {
     let lost =
         counters.retransmitted.saturating_sub(counters.duplicates).max(counters.duplicates.saturating_sub(1));

@@ -1,4 +1,4 @@
-//! The count of one period, as the local broker stores it in a note.
+//! The data usage of one budget period, as the local broker stores it in the bridge's saved state.
 
 use serde::{Deserialize, Serialize};
 use tidegate_model::link::alarms::AlarmPublishers;
@@ -72,8 +72,8 @@ impl Count {
     pub(super) fn renew(&mut self, calendar: &Calendar, now: Wall) -> bool {
         let Self { age_millis, day, today, bytes, received, high, granted, held_millis, .. } = *self;
         let blank = Self { day, today, held_millis, holds_normal: self.holds_normal, ..Self::default() };
-        // A gateway that booted with a date in the future has renewed too early. Once its clock is corrected,
-        // the old count returns, so that the allowance is not spent twice.
+        // Resume the previous period and its usage if the clock was corrected backwards: a boot with a future
+        // date renewed the budget too early, and it must not be spent twice.
         if let Some(previous) = self.previous
             && let Some(period) = previous.missed.resumed(calendar, now)
         {

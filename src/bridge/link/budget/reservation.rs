@@ -50,7 +50,7 @@ impl Reservation {
     pub(super) fn next_bytes(&self, used: u64, budget_bytes: u64, now: Wall) -> Option<u64> {
         let used_since = used.saturating_sub(self.used);
         let millis = now.millis_since(self.at);
-        // A site that went quiet after a backlog would lose a large reservation at the next power cut.
+        // Rewrite a large safety margin after a day, or a power cut would charge it to a site that has gone quiet.
         let is_stale = millis >= DAY_MILLIS && self.bytes > RESERVED_BYTES_MIN;
         let is_nearly_used = used_since > self.bytes / 4 * 3;
         if !is_nearly_used && !is_stale {

@@ -28,7 +28,7 @@ impl Connector {
     /// earlier attempts have cost, or a flapping modem would spend it.
     pub(in crate::link) fn on_new_route(&mut self, now: Mono) {
         self.failed_logins.end_pauses(false, now);
-        // The route often comes a moment before the name server, so the next pauses must be short.
+        // Reset the backoff to keep the next pauses short, since DNS often works only a moment after the route.
         if !self.backoff.alarm() {
             self.backoff.reset();
         }
@@ -48,7 +48,7 @@ impl Connector {
     /// Makes the link reconnect once nothing is in flight in either direction.
     pub(in crate::link) fn begin_move(&mut self, kind: Kind, now: Mono) {
         self.begin_renewal();
-        // The bridge receives messages only over MQTT.
+        // Wait for the broker's last incoming messages only with MQTT, since the other protocols receive none.
         self.moving = Some(Move { parting: (kind == Kind::Mqtt).then(|| Failback::draining(now)) });
     }
 

@@ -2,7 +2,7 @@
 //! need no `out` rule, and end with the connection.
 //!
 //! A central broker with a rate limit disconnects at the receipts for a backlog of packs, and the next
-//! connection brings the same packs. Nothing answers a receipt, so `rate` cannot find that limit. Here each
+//! connection brings the same packs. Nothing acknowledges a receipt, so `rate` cannot find that limit. Here each
 //! short connection with a burst of receipts widens the gap between them, and time narrows it again.
 //!
 //! Bound: [`WAITING_BYTES_MAX`]. A receipt beyond it is dropped, and its gateway sends the pack again.
@@ -90,7 +90,7 @@ impl PackReceipts {
             return None;
         }
         let (_, count) = self.sent.get_or_insert((now, 0));
-        // The connection has survived this pace for a while, so a faster one is tried.
+        // Halve the gap between receipts once the connection has survived the current gap for a while.
         if *count > 0 && now.millis_since(self.gap_since) >= NARROW_MILLIS {
             self.gap_millis /= 2;
             self.gap_since = now;

@@ -113,7 +113,7 @@ impl Network {
             return None;
         }
 
-        // A connection that works without a known route takes one that the kernel's answers do not show.
+        // Adopt the current interface without reporting a change if the open connection had no known route so far.
         let Some(used) = &mut self.used else {
             self.used.clone_from(&self.routes.current);
             return None;

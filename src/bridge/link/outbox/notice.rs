@@ -24,7 +24,7 @@ pub enum Notice {
     Route(String),
     /// Connections end so early that a second client with the same client ID is suspected.
     Alarm,
-    /// The central broker refused a filter.
+    /// The central broker rejected a filter.
     FilterRefused {
         /// The filter, as the central broker got it.
         filter: String,
@@ -33,7 +33,7 @@ pub enum Notice {
     },
     /// A sentence for operators about the central broker or the budget.
     Remark(String),
-    /// The local broker refused a filter.
+    /// The local broker rejected a filter.
     LocalFilterRefused {
         /// The local topic filter of an `out` rule.
         filter: String,

@@ -80,7 +80,7 @@ impl Packer {
         if link_until.is_none()
             && let Some((priority, _)) = recalled
         {
-            // The pause before the next attempt grows with the time already waited.
+            // Compute the time waited for a subscriber so far, since the pause before the next pack grows with it.
             let waited = self.subscriber_wait_millis.saturating_sub(until.millis_since(now));
             let queue = &mut self.queues[priority as usize];
             let (least, most) = UNROUTED_PAUSE_MILLIS;
@@ -142,14 +142,14 @@ impl Packer {
         let Some((priority, bytes)) = self.recall(tag, window) else { return false };
         let queue = &mut self.queues[priority as usize];
         queue.failures += 1;
-        // A broker with a size limit that it does not announce may give only a vague error.
+        // Treat a vague error as a possible size limit too, since some brokers do not announce theirs.
         let may_mean_size = matches!(how, Refused::TooLarge | Refused::Perhaps);
         let may_be_too_large = !self.size.is_proven(bytes) || queue.failures > FAILURES_MANY;
         if may_mean_size && may_be_too_large && self.size.halve(bytes) {
             return false;
         }
         if how != Refused::TooMuch {
-            // An unpacker that lacks earlier pieces rejects the next one.
+            // Restart a partly sent message at its first piece, since the unpacker may lack the earlier pieces.
             queue.restart();
         }
         self.pause(priority, now);
@@ -171,7 +171,7 @@ impl Packer {
 
     /// Counts a lost connection as a failure of the oldest message in flight, if that is a pack and may be
     /// the cause. Repeated failures halve the size of packs, or pause those of that priority; returns whether
-    /// they pause. `is_ignored`: the broker has answered a later ping, but not the pack.
+    /// they pause. `is_ignored`: the broker has responded to a later ping, but not to the pack.
     pub(in crate::link) fn failed(
         &mut self,
         cause: Cause,
@@ -189,11 +189,12 @@ impl Packer {
         let Some(pack) = oldest.filter(|entry| entry.is_pack()) else { return false };
         let queue = &mut self.queues[pack.priority() as usize];
         queue.failures += 1;
-        // A single failure is probably a cut of the uplink.
+        // Take no action at a single failed pack, which is probably due to a cut of the uplink.
         if queue.failures < FAILURES_MANY {
             return false;
         }
-        // A broker with a size limit that it does not announce disconnects at a large pack, or ignores it.
+        // Halve the pack size first: a broker with an unannounced size limit disconnects at a large pack, or
+        // ignores it.
         if may_be_too_large && self.size.halve(pack.message().payload().len()) {
             return false;
         }
@@ -257,7 +258,7 @@ impl Packer {
         } else if let Some(unrouted) = &mut self.unrouted {
             unrouted.is_paused = true;
         }
-        // With receipts the unpacker says what it lacks.
+        // Assume that a lost session has lost the sent pieces, unless receipts will report which are missing.
         let is_lost = presence == SessionPresence::New && has_session && self.receipts.is_none();
         for queue in &mut self.queues {
             if is_elsewhere {
@@ -266,8 +267,8 @@ impl Packer {
                 queue.paused_until = Mono::default();
                 queue.restarts = 0;
             } else if is_lost && (self.keeps_sessions || queue.restarts < RESTARTS_MAX) {
-                // The restarts are limited at a broker that never keeps a session: there a message that needs
-                // several connections would never get through.
+                // Restart a partly sent message at its first piece. Restarts are limited at a broker that never
+                // keeps a session, where a message that needs several connections would never get through.
                 let has_begun = queue.restart();
                 if has_begun {
                     queue.restarts = queue.restarts.saturating_add(1);

@@ -29,7 +29,8 @@ impl Packer {
         let config = PackConfig { topic: link.ended_pack.clone()?, ..PackConfig::default() };
         let mut packer = Self::with_config(link, config, seed);
         packer.last = Some(LastPack::Due);
-        // The pack topic may be forbidden by now, and each try may cost the connection.
+        // Raise the longest retry pause: the pack topic may be forbidden by now, and each try may cost the
+        // connection.
         packer.backoff_millis.1 = TIMEOUT_MILLIS_MAX;
         Some(packer)
     }

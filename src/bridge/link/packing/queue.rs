@@ -185,7 +185,7 @@ impl PackQueue {
         let member = self.members.remove(self.sent_members + index)?;
         self.unsent_bytes -= member.message.size() as usize;
         self.forget(&member);
-        // The next message may be partly sent in pieces. Its successor must begin at offset 0.
+        // Reset the piece offsets if the removed message was next, so that its successor begins at offset 0.
         if index == 0 {
             let its_pieces = self.sent.iter_mut().rev().take_while(|pack| pack.messages == 0);
             for pack in its_pieces {
@@ -257,8 +257,8 @@ impl PackQueue {
                 self.forget(&member);
                 return Some((member, is_unrouted));
             }
-            // The confirmed pack has no messages left. It is removed, and its success ends the earlier
-            // failures.
+            // Remove the confirmed pack, whose messages are all settled: keep its piece offset, and reset the
+            // failure count.
             self.settled_offset = first.offset;
             self.acknowledged_at = now;
             self.failures = 0;
@@ -289,7 +289,7 @@ impl PackQueue {
     /// Gives up all packs in flight, because the receipt of the oldest is overdue. Their messages go into
     /// new, smaller packs.
     pub(super) fn time_out(&mut self) {
-        // A small test pack goes next. Its receipt doubles this limit, to half of the pack that has failed.
+        // Limit packs to a quarter of the failed one. The next receipt, for a small test pack, doubles that to half.
         if let Some(failed) = self.sent.front().filter(|pack| pack.bytes > 2 * TRY_BYTES) {
             self.bytes_max = Some(failed.bytes / 4);
         }
@@ -306,8 +306,8 @@ impl PackQueue {
             && self.offset() > 0
             && let Some(whole) = self.unsent(0).and_then(|member| member.whole.as_ref())
         {
-            // An unpacker may store every piece but the final one, which is then sent again and again. A
-            // piece has a head too, so this limit leaves only a small rest for the final piece.
+            // Limit the piece to the remaining payload, so that its header leaves only a small final piece. An
+            // unpacker may store every piece but the final one, which is then resent again and again.
             most = most.min(whole.0.payload().len().saturating_sub(self.offset()));
         }
         (most < usize::MAX).then_some(most.max(TRY_BYTES))

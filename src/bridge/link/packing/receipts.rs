@@ -113,7 +113,8 @@ impl Receipts {
             let queue = &mut queues[at];
             let wait = &mut self.waits[at];
             if !stream.has_name(receipt.stream) {
-                // An unpacker is back, so other priorities retry soon, unless it has told them why they wait.
+                // Bring this priority's retry forward, since an unpacker is running, unless it gave a reason for
+                // the wait.
                 if wait.as_ref().is_none_or(|wait| wait.reason.is_none()) {
                     stream.hear_of_unpacker(now);
                 }
@@ -128,8 +129,8 @@ impl Receipts {
                     *wait = queue.accepted_at().map(|_| Wait { since: now, reason: None });
                     continue;
                 }
-                // An older pack's receipt is lost, and may have rejected messages. So all packs are sent
-                // anew.
+                // Resend all packs in flight if a later one is confirmed first: the older pack's receipt is lost,
+                // and may have rejected messages.
                 Outcome::Taken(_) => {
                     queue.recall_from(0);
                     continue;
@@ -143,7 +144,7 @@ impl Receipts {
                 queue.must_restart = true;
             }
             let wait = wait.get_or_insert(Wait { since: now, reason: None });
-            // The status prefers the reason for the oldest pack, which blocks the others.
+            // Prefer the oldest pack's reason for the status, since that pack blocks the others.
             if place == 0 || wait.reason.is_none() {
                 wait.reason = Some(reason.to_owned());
             }
@@ -167,7 +168,7 @@ impl Receipts {
             if stream.expire(accepted_at, now) {
                 outbox.notice(Notice::Remark(NOT_CONFIRMED.to_owned()));
             }
-            // The unpacker has gone silent, so the reason that it gave earlier is out of date.
+            // Clear the unpacker's earlier reason if no receipt has come since this pack's PUBACK: it is out of date.
             if self.heard_at < Some(accepted_at)
                 && let Some(wait) = wait
             {
@@ -258,7 +259,7 @@ fn settle_oldest(
         }
         index += 1;
     }
-    // A piece is rejected for its whole message. The pieces of one that has expired have no offset.
+    // Reject the whole message if a piece of it is rejected. Pieces of an expired message have offset 0.
     if oldest.offset > 0
         && let Some(reason) = reasons[0]
     {

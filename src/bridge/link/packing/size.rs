@@ -1,12 +1,12 @@
 //! How large packs are made. Pure.
 //!
 //! A central broker may have a limit on size that it does not announce. So a pack that it rejects is
-//! halved. The refusal may have had another cause, so the limit is doubled after a while, and later each time
+//! halved. The rejection may have had another cause, so the limit is doubled after a while, and later each time
 //! that this fails.
 
 /// Packs are not halved below this size, in bytes.
 const BYTES_MIN: usize = 512;
-/// Any central broker is expected to take packs of this size, until it refuses one. In bytes.
+/// Any central broker is expected to take packs of this size, until it rejects one. In bytes.
 const BYTES_SAFE: usize = 1 << 10;
 /// How many packs must be acknowledged before a lowered limit on their size is doubled: initially, and at
 /// most after doublings have failed.
@@ -101,7 +101,7 @@ impl PackSize {
         if bytes <= BYTES_MIN {
             return false;
         }
-        // The doubled size has failed, so the broker's limit is real. Each test of it may cost a connection.
+        // Wait four times as long before the next doubling if the last one failed: each try may cost a connection.
         if std::mem::take(&mut self.is_raised) {
             self.acks_to_grow = (4 * self.acks_to_grow).min(ACKS_TO_GROW.1);
         }

@@ -134,8 +134,8 @@ impl Stream {
     /// more packs in flight, and a late one fewer.
     pub(super) fn take(&mut self, sent_at: Mono, accepted_at: Mono, in_flight: usize, now: Mono) {
         let lag_millis = now.millis_since(accepted_at);
-        // A broker that uses Nagle's algorithm, as Mosquitto does, holds a receipt until TCP has acknowledged
-        // the PUBACK. That round trip is no sign of a busy unpacker.
+        // Subtract one round trip from the receipt's lag: with Nagle's algorithm, as in Mosquitto, a receipt
+        // waits for TCP's ACK of the PUBACK, which is no sign of a busy unpacker.
         let late_millis = lag_millis.saturating_sub(accepted_at.millis_since(sent_at));
         self.taken += 1;
         self.progress_at = now;
@@ -143,7 +143,7 @@ impl Stream {
         self.stall = None;
         self.not_taken.take_if(|(number, _)| *number < self.taken);
         self.lag_millis = lag_millis.max(self.lag_millis - self.lag_millis / 8);
-        // Late receipts mean a busy unpacker, as when a whole fleet drains its backlogs at once.
+        // Shrink the window after a late receipt, which means a busy unpacker, as when a fleet drains its backlogs.
         if late_millis > 2 * PROMPT_MILLIS {
             self.window = (self.window - 1).max(1);
         } else if late_millis <= PROMPT_MILLIS && 2 * in_flight >= self.window {
@@ -168,7 +168,7 @@ impl Stream {
         let after =
             |at: Mono, millis: u64| at.max(self.progress_at).plus_millis(millis.min(TIMEOUT_MILLIS_MAX));
         let silent = after(accepted_at, TIMEOUT_MILLIS_MIN.max(4 * self.lag_millis).max(waited));
-        // Tries that are answered do not pile up anywhere, so their pauses grow more slowly.
+        // Grow the retry pause more slowly for a declined or unrouted pack, since such packs pile up nowhere.
         let retry_millis = RETRY_MILLIS_MIN.max(2 * self.lag_millis).max(waited / 4);
         let retry = self.not_taken.map(|(_, at)| after(at, retry_millis));
         retry.into_iter().chain(self.early_retry_at).fold(silent, Mono::min)
@@ -195,7 +195,7 @@ impl Stream {
     }
 
     /// Brings the next resend forward if receipts have been timing out, because a receipt for other packs
-    /// shows that an unpacker runs. Never twice in a row: a slow unpacker needs a full timeout to answer.
+    /// shows that an unpacker runs. Never twice in a row: a slow unpacker needs a full timeout to respond.
     pub(super) fn hear_of_unpacker(&mut self, now: Mono) {
         if self.stall.is_some_and(|stall| !stall.was_retried_early) {
             self.retry_early(now.plus_millis(RETRY_MILLIS_MIN.max(2 * self.lag_millis)));
@@ -205,7 +205,7 @@ impl Stream {
     /// Brings the next resend forward for a new alarm, if receipts have been timing out. The first alarm
     /// triggers it now, and further ones at least a minute apart.
     pub(super) fn alarm(&mut self, now: Mono) {
-        // Nothing is to do if receipts come, or if an earlier alarm has already scheduled a resend.
+        // Return early if no receipt has timed out, or if an earlier alarm has already scheduled a resend.
         let Some(stall) = self.stall.as_mut().filter(|stall| stall.alarm_at.is_none_or(|at| at <= now))
         else {
             return;

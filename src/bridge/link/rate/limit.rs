@@ -58,7 +58,7 @@ impl TokenBucket {
             if batch > 0 { self.saved_nanos.max(batch_nanos + LATE_NANOS) } else { self.saved_nanos };
         self.paid_at = self.paid_at.max(now.saturating_sub(idle_nanos_max)).saturating_add(nanos(amount));
         if self.paid_at > now {
-            // The last message of a batch overdraws the bucket, and is expected to be as large as this one.
+            // Reopen the bucket once a batch can be sent, less its last message, which may overdraw the bucket.
             self.opens_at = self.paid_at.saturating_add(batch_nanos.saturating_sub(nanos(amount)));
         }
     }

@@ -1,7 +1,7 @@
 //! Rate control: how fast a link may send. Pure. The parts do not know each other, and a message leaves
 //! when both allow it.
 //!
-//! | part | holds messages back by |
+//! | part | delays messages by |
 //! |---|---|
 //! | [`RateLimit`] | `rate_max` and `bytes_per_second_max` |
 //! | [`RateProbe`] | the rate that the central broker has shown to accept |

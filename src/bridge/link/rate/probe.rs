@@ -1,16 +1,16 @@
 //! Finds the rate limit of a central broker, in messages a second. Pure.
 //!
-//! Nothing is held back before the broker has shown that it gets too much: it said so, or it answered for
-//! the older part of a burst and never for the newer one. The rate starts at what the broker took in the
-//! last second, and is lowered until nothing is lost any more. Then it is raised in steps that grow while
-//! they work. A rate that has failed is a ceiling for a while, and for longer each time that it fails again,
-//! up to a minute. So a limit that was a mistake, or that somebody lifted, is forgotten soon.
+//! No message is delayed before the broker has shown that it gets too much: it said so, or it acknowledged the
+//! older part of a burst and never the newer one. The rate starts at what the broker took in the last second, and
+//! is lowered until nothing is lost any more. Then it is raised in steps that grow while they work. A rate that
+//! has failed is a ceiling for a while, and for longer each time that it fails again, up to a minute. So a limit
+//! that was a mistake, or that somebody lifted, is forgotten soon.
 //!
 //! A broker that takes nothing has shown no rate: it is full, or its quota is used up. Its first
-//! acknowledgement begins a *slow start*: each one doubles the rate, until nothing is held back or the
-//! broker gets too much again. The same ends a rate that has held nothing back for long.
+//! acknowledgement begins a *slow start*: each one doubles the rate, until nothing is delayed or the
+//! broker gets too much again. The same ends a rate that has delayed nothing for long.
 //!
-//! The rate holds only for messages that are answered, since it is found by answers.
+//! The rate applies only to messages that are acknowledged, since it is found by their acks.
 
 use tidegate_model::Mono;
 
@@ -140,7 +140,7 @@ pub(crate) struct RateProbe {
 }
 
 impl RateProbe {
-    /// Holds the next message back until its turn at the current rate, and records such a delay.
+    /// Delays the next message until its turn at the current rate, and records such a delay.
     pub(crate) fn clearance(&mut self, now: Mono) -> Clearance {
         if self.next_at <= now {
             return Clearance::Now;
@@ -168,8 +168,7 @@ impl RateProbe {
             Phase::Steady if now.millis_since(self.used_at) >= UNUSED_MILLIS => {
                 self.phase = Phase::SlowStart(rate);
             }
-            // A site that publishes below the rate has not tested it, so only a rate that delays messages
-            // grows.
+            // Raise the rate only if it has delayed a message: a site that publishes below it has not tested it.
             Phase::Steady if self.has_delayed && self.grow_at <= now => self.grow(rate, now),
             _ => {}
         }
@@ -223,14 +222,14 @@ impl RateProbe {
 
     /// Lowers the rate, because the broker's rate limit is exceeded.
     pub(crate) fn too_much(&mut self, now: Mono) {
-        // What was sent before the rate was lowered says nothing about the new rate.
+        // Ignore failures for a second after lowering the rate, since those messages were sent at the old rate.
         let is_slow_start = matches!(self.phase, Phase::SlowStart(_));
         if !is_slow_start && self.lowered_at.is_some_and(|at| now.millis_since(at) < REST_MILLIS) {
             return;
         }
         self.before = self.before.or(Some(self.rate.unwrap_or(RATE_MAX)));
-        // A broker that drops messages silently is noticed so late that it first seems to accept nothing. The
-        // next time, the loss is dated to the last send, so that the acknowledgements before it count.
+        // Date the loss to the last send if the broker seemed stalled last time: silent drops are noticed so late
+        // that the acks before them would otherwise look too old to count.
         let lost_at = if self.has_stalled { self.sent_at } else { now };
         let has_acknowledged =
             self.acknowledged_at.take().is_some_and(|at| lost_at.millis_since(at) <= ACKNOWLEDGED_MILLIS);
@@ -257,16 +256,16 @@ impl RateProbe {
         if let Phase::SlowStart(from) = self.phase {
             self.working_rate = 0.0;
             self.ceiling = None;
-            // A single message shows no rate.
+            // Use the measured rate, unless it is at most one message a second, which is too little to measure.
             return if measured_rate > FIRST_MIN { measured_rate } else { from.min(FIRST_MIN) * LOWER };
         }
         self.set_ceiling(failed, now);
         match self.working_rate {
-            // No rate has worked yet, so the limit may be far lower.
+            // Lower the rate by a large step if none has worked yet, since the limit may be far lower.
             0.0 => failed * LOWER,
-            // An increase has crossed the limit: return to what worked.
+            // Return to the last working rate, since an increase has crossed the limit.
             working_rate if failed > working_rate => working_rate.min(failed * CEILING_SHARE),
-            // A rate that had worked is probably close to the limit.
+            // Lower a rate that had worked only a little, since it is probably close to the limit.
             _ => failed * LOWER_A_LITTLE,
         }
     }

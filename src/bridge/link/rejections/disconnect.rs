@@ -12,7 +12,7 @@ use crate::requests::{Cause, Tag};
 pub struct Disconnect<'a> {
     pub cause: Cause,
     pub why: &'a str,
-    /// Whether the central broker has answered a ping that was sent after all messages in flight.
+    /// Whether the central broker has responded to a ping that was sent after all messages in flight.
     pub is_alive: bool,
     /// The message, if any, of which the uplink still had much to transmit when the connection ended.
     pub crossing: Option<Tag>,
@@ -21,13 +21,13 @@ pub struct Disconnect<'a> {
 }
 
 impl Disconnect<'_> {
-    /// Whether a message can have caused the disconnect. If the broker answered nothing at all, not even a
+    /// Whether a message can have caused the disconnect. If the broker responded to nothing at all, not even a
     /// ping, the uplink is taken to be the cause.
     fn may_be_due_to_message(&self) -> bool {
         self.cause.is_close() || self.ignores_messages() || self.cause == Cause::Unanswered
     }
 
-    /// Whether the broker answered a ping, but none of the messages before it within `ack_timeout`. So the
+    /// Whether the broker responded to a ping, but acknowledged none of the messages before it within `ack_timeout`. So the
     /// uplink works, and the broker has dropped them silently.
     fn ignores_messages(&self) -> bool {
         self.cause == Cause::Silent && self.is_alive
@@ -54,7 +54,7 @@ impl Rejections {
         if now.millis_since(at) > SOON_MILLIS {
             return false;
         }
-        // A broker that has never accepted anything shows nothing about this particular topic.
+        // Count a strike against the topic only if the broker has accepted some message, and so does not reject all.
         if self.has_accepted {
             self.topics.strike(&message, kind, false, now);
         }
@@ -66,7 +66,7 @@ impl Rejections {
     /// continues without it.
     pub(crate) fn disconnected(&mut self, end: Disconnect, window: &mut Window, now: Mono) -> bool {
         let tags = window.tags(|entry| entry.is_in_flight() && !entry.is_pack());
-        // A retried message has failed before, so it is a likelier cause than a QoS 0 message before it.
+        // Check for a retried message in flight: it has failed before, so it is likelier at fault than a QoS 0 one.
         let is_retry = tags.iter().any(|tag| window.sent(*tag).is_some_and(|entry| entry.state().is_retry()));
         let follows_qos0 = end.cause.is_close() && !is_retry && self.strike_qos0(now);
         if tags.is_empty() || !end.may_be_due_to_message() {
@@ -87,8 +87,8 @@ impl Rejections {
         let is_only_suspect =
             window.in_flight() == 1 && !follows_qos0 && !self.suspects_rate_limit(end.cause);
         for tag in tags {
-            // A picture that a slow uplink was still carrying cannot have been rejected, unless the broker
-            // says so: it can tell the size from the header.
+            // Do not blame a message that a slow uplink was still transmitting, unless the broker names it: the
+            // broker can reject it by the size in its header.
             let has_arrived = end.crossing != Some(tag) || failure.is_explicit;
             let is_blamed = is_only_suspect || end.ignores_messages() || self.is_passed_over(tag, window);
             if has_arrived && is_blamed {
@@ -97,12 +97,12 @@ impl Rejections {
                 self.apply(window, tag, Event::Interrupted);
             }
         }
-        // `fail` has cleared the flag if it has suspended a message or made it a dead letter.
+        // Return whether the disconnect is explained: `fail` clears this flag when it suspends or gives up a message.
         !self.is_unexplained
     }
 
     /// Whether the uplink has probably caused this disconnect: the previous one was no message's fault, and
-    /// this connection got answers. On an uplink that is cut all the time, searching for a bad message after
+    /// this connection got acks. On an uplink that is cut all the time, searching for a bad message after
     /// each cut would only slow the backlog.
     fn suspects_uplink(&self, window: &Window) -> bool {
         self.is_unexplained && window.isolating() == 0 && self.connection.newest_answered > 0
@@ -120,7 +120,7 @@ impl Rejections {
         matches!(cause, Cause::TooMuch | Cause::Unanswered) && !self.connection.is_alone
     }
 
-    /// Whether the broker has answered a later message but not this one, as a broker does that silently drops
+    /// Whether the broker has acknowledged or rejected a later message but not this one, as a broker does that silently drops
     /// what it does not accept.
     fn is_passed_over(&self, tag: Tag, window: &Window) -> bool {
         window.sent(tag).is_some_and(|entry| entry.sequence() < self.connection.newest_answered)

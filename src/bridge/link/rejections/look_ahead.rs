@@ -86,7 +86,7 @@ impl LookAhead {
         let published = entry.message().published();
         let known = self.bypassed.iter().position(|(other, at, _)| **other == *topic && *at == published);
         match (self.phase, known) {
-            // The delivery must not overtake unsent messages of its topic that were skipped.
+            // Skip a delivery on the topic of a skipped message, so that it cannot overtake the unsent ones.
             (Phase::Looking { skips_topics: true, .. }, _)
                 if self.bypassed.iter().any(|(other, ..)| **other == *topic) =>
             {
@@ -94,8 +94,8 @@ impl LookAhead {
             }
             (Phase::Off, Some(index)) => {
                 let (.., first_sequence) = self.bypassed.remove(index);
-                // A skipped message is back. It is retried without a pause if the broker has accepted a later
-                // one.
+                // Restore a skipped message's state: retry it at once if the broker has accepted a later message,
+                // and otherwise defer it.
                 let state = if first_sequence < newest_accepted { State::Resumed } else { State::Deferred };
                 window.push_returned(entry, state, first_sequence);
             }

@@ -29,8 +29,8 @@ impl Rejections {
         if window.quarantined() == 0 && !self.has_deferred(window) {
             return Clearance::OnEvent;
         }
-        // The broker has accepted all other messages, so the quarantined ones become dead letters. A few are
-        // proof enough here, since a site with little traffic never sends many in a row.
+        // Make dead letters of the quarantined messages if the broker has accepted all others. A short streak is
+        // enough here, since a site with little traffic never sends many in a row.
         if accepted_in_a_row >= STREAK_AT_END && window.quarantined() > 0 && !self.is_congested(now) {
             self.apply_to_all(window, Event::ProvenAtFault);
             return Clearance::Now;
@@ -43,13 +43,13 @@ impl Rejections {
     /// message to send again.
     #[inline(never)]
     fn next_try(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> Clearance {
-        // A full queue with a slow consumer would accept a later message by chance, out of order.
+        // Allow no overtaking at a congested broker, whose full queue would accept a later message out of order.
         let may_overtake = window.deferred() > 0 && !self.is_congested(now);
-        // The broker may reject one payload, such as an oversized one, and accept the rest of its topic.
+        // Let later messages overtake a deferred one on its topic, since only its payload may be at fault.
         if may_overtake && self.has_few_deferred(window) && window.release_topics() {
             return Clearance::Now;
         }
-        // The failing messages were skipped, to try those queued behind them at the local broker.
+        // Continue the look-ahead, which has skipped the failing messages to try those queued behind them.
         if self.look_ahead.is_active() || window.unsettled() == 0 {
             self.continue_look_ahead(window, now);
             return self.look_ahead.until().map_or(Clearance::OnEvent, Clearance::At);
@@ -62,13 +62,13 @@ impl Rejections {
         self.failed_at = now;
         self.retries_ahead = true;
         match self.retries as usize % RETRY_CYCLE {
-            // A device may have filled the window with bad messages, while good ones wait behind them.
+            // Skip the whole window, since it may be full of bad messages while good ones are queued behind it.
             LOOK_AHEAD_TURN if may_overtake && self.may_hide_others(window, config) => {
                 self.look_ahead.bypass_window(window, &mut self.actions, now);
             }
-            // A long run of bad messages on a site's only topic must not block that topic for ever.
+            // Let later messages overtake on the same topic, so that a run of bad ones cannot block it for ever.
             SAME_TOPIC_TURN if may_overtake && window.release_topics() => {}
-            // The broker may just be full, and then accepts the same message later.
+            // Retry one suspended message, since the broker may only have been full.
             _ => self.retry_one(window),
         }
         Clearance::Now

@@ -9,7 +9,7 @@ use tidegate_model::Mono;
 /// How long an uplink counts as lossy after TCP has recovered from a loss.
 const LOSSY_MILLIS: u64 = 600_000;
 /// The silence allowed on a lossy uplink, in TCP retransmission timeouts: four lost transmissions with
-/// doubling pauses, and the answer to a fifth. It is capped at [`FACTOR_MAX`] times `ack_timeout`.
+/// doubling pauses, and the ACK of a fifth. It is capped at [`FACTOR_MAX`] times `ack_timeout`.
 const TIMEOUTS: u64 = 1 + 2 + 4 + 8 + 1;
 /// The longest time without progress that is tolerated on a lossy uplink, as a multiple of `ack_timeout`.
 const FACTOR_MAX: u64 = 4;
@@ -51,7 +51,7 @@ impl Loss {
     ) -> Option<Mono> {
         let (then, before) = self.last.replace((now, tcp))?;
         let has_delivered = tcp.delivered != before.delivered;
-        // A delivery after a retransmission shows an uplink that loses packets, but is not dead.
+        // Mark the uplink as lossy, but not dead, when bytes are delivered after a retransmission.
         if has_delivered && std::mem::take(&mut self.is_recovering) {
             self.lossy_until = now.plus_millis(LOSSY_MILLIS);
         }

@@ -7,7 +7,7 @@
 //!   TCP overrun the modem's buffer: a third of it is sent twice, and recovery takes longer than a black
 //!   hole may last.
 //!
-//! Without samples nothing is held back, and only acknowledgements of messages are progress.
+//! Without samples nothing is delayed, and only acknowledgements of messages are progress.
 
 use tidegate_model::Mono;
 
@@ -83,8 +83,8 @@ impl SendQueue {
             self.ahead = self.ahead.max(acked_in_period);
             return;
         }
-        // Only an interval in which bytes were always waiting shows the uplink's capacity, and may lower the
-        // estimate.
+        // Replace the throughput estimate only if bytes were waiting throughout the interval, since only then
+        // does it show the uplink's capacity.
         if self.held_since.is_some_and(|since| since <= self.period_began) {
             self.ahead = acked_in_period * horizon / elapsed;
         }
@@ -92,7 +92,7 @@ impl SendQueue {
         self.acked_before_period = self.acked;
     }
 
-    /// How many of the `pending` encoded bytes may be written to the socket now. The rest is held back.
+    /// How many of the `pending` encoded bytes may be written to the socket now. The rest waits.
     pub(crate) fn release(&mut self, pending: usize, now: Mono) -> usize {
         let unacked = (self.written - pending as u64).saturating_sub(self.acked);
         let room = (AHEAD_BYTES_MIN as u64 + self.ahead).saturating_sub(unacked);
@@ -114,7 +114,7 @@ impl SendQueue {
         }
         Some(match self.held_since {
             None => Mono(sampled_at.max(progress_at).0 + every_micros),
-            // Writing has just been paused: read the queue now, and then at growing intervals.
+            // Sample the send queue at once when writing has just been paused, and then at growing intervals.
             Some(since) if sampled_at < since => since,
             Some(since) => {
                 let pause = (sampled_at.0 - since.0).min(self.horizon_micros()) / 4;

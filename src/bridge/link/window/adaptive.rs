@@ -74,7 +74,7 @@ pub(crate) struct AdaptiveWindow {
     /// The largest window size that an acknowledgement has suggested in the current measuring period.
     best: Flight,
     round_began: Mono,
-    /// Whether the window has held a message back in this measuring period, or the uplink was saturated. Only
+    /// Whether the window has blocked a message in this measuring period, or the uplink was saturated. Only
     /// then may the window shrink: otherwise the measured rate is that of the devices, not of the uplink.
     is_limiting: bool,
     base: Option<BaseRtt>,
@@ -100,7 +100,8 @@ impl AdaptiveWindow {
     /// Whether a message of `bytes` may join those in flight. An urgent one may exceed the window by a
     /// quarter, so that it need not wait for an acknowledgement.
     pub(crate) fn allows(&mut self, in_flight: Flight, bytes: u32, is_urgent: bool, now: Mono) -> bool {
-        // An outdated round-trip time is measured anew on an empty uplink, so the window drains first.
+        // Check whether the base round-trip time is outdated. If so, the window drains, to measure it without
+        // queueing.
         let is_stale = !self.is_measuring && self.base.is_some_and(|base| base.is_stale(bytes, now));
         if in_flight.messages == 0 {
             self.is_measuring |= is_stale;
@@ -125,9 +126,10 @@ impl AdaptiveWindow {
     pub(crate) fn acknowledged(&mut self, flight: Flight, bytes: u32, rtt_micros: u64, now: Mono) {
         let rtt = rtt_micros.max(1);
         let base = self.update_base(rtt, bytes, now);
-        // The window is to hold what the uplink carries in this time.
+        // Compute the time whose worth of bytes the window should allow: two base round trips plus slack.
         let target = 2 * base + SLACK_MICROS;
-        // The window shrinks only at the end of a measuring period in which it or the uplink was the limit.
+        // End the measuring period after twice the target time. Only then may the window shrink, and only if it
+        // was full.
         if now.0.saturating_sub(self.round_began.0) >= 2 * target {
             if std::mem::take(&mut self.is_limiting) {
                 self.limit = self.best;
@@ -135,7 +137,7 @@ impl AdaptiveWindow {
             self.best = self.floor;
             self.round_began = now;
         }
-        // The count bounds what a lost connection sends twice, so it grows only as far as the uplink needs.
+        // Estimate the window from the delivery rate, with few spare messages: a lost connection resends them all.
         let estimate =
             Flight { messages: flight.messages * 3 * base / rtt, bytes: flight.bytes * target / rtt };
         self.is_limiting |= rtt > target;
@@ -149,9 +151,9 @@ impl AdaptiveWindow {
         let is_remeasured = self.base.is_some() && std::mem::take(&mut self.is_measuring);
         let known = if is_remeasured { None } else { self.base };
         let base = match known {
-            // The message has waited in a queue, such as a modem's buffer.
+            // Keep the base round-trip time if the sample is clearly longer, as after queueing in a modem's buffer.
             Some(base) if rtt > base.micros + base.micros / 8 => base,
-            // A sample near the base confirms it, so the window need not drain for a measurement.
+            // Renew the base round-trip time if the sample is close to it, so that the window need not drain.
             Some(base) if rtt >= base.micros => BaseRtt::new(base.micros, base.bytes, now),
             Some(_) => BaseRtt::new(rtt, bytes, now),
             None => {

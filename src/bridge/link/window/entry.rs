@@ -113,7 +113,7 @@ impl Entry {
         self.is_pack
     }
 
-    /// Whether the entry was sent on this connection and is not answered yet.
+    /// Whether the entry was sent on this connection and is not acknowledged yet.
     pub(crate) fn is_in_flight(&self) -> bool {
         self.is_in_flight
     }

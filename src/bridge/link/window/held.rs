@@ -17,7 +17,7 @@ impl Window {
         }
         let is_held =
             |entry: &Entry| entry.priority == Priority::Low && !entry.is_in_flight && !entry.is_pack;
-        // One that was in flight when the hold began is older than those that were never sent.
+        // Rank deliveries that were already sent, by their first send, before those that were never sent.
         let rank = |entry: &Entry| (entry.first_sequence == 0, entry.first_sequence);
         for entry in self.take_if(is_held) {
             let place = self.held.partition_point(|other| rank(other) <= rank(&entry));

@@ -15,7 +15,8 @@ impl Window {
         let index = match self.slots.iter().position(|slot| slot.as_ref().is_some_and(is_on)) {
             Some(index) => index,
             None => {
-                // The delivery has no tag yet. Those before it get theirs too, which keeps their order.
+                // Give slots, and so tags, to this new delivery and all before it in its priority, to keep their
+                // order.
                 let before = self.fresh.iter().filter(|entry| entry.priority == priority).position(is_on)?;
                 let index = Some(self.slots.len() + before).filter(|index| (*index as u64) < SPREAD_MAX)?;
                 for _ in 0..=before {

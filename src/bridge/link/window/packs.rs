@@ -1,4 +1,4 @@
-//! Packs in the window. Each is one entry, from its placeholder to its answer or the end of its connection.
+//! Packs in the window. Each is one entry, from its placeholder to its ack or the end of its connection.
 
 use tidegate_model::Message;
 

@@ -1,4 +1,4 @@
-//! The window counts its entries by their [`State`], and does not send those that are held. They keep their
+//! The window counts its entries by their [`State`], and does not send those that are suspended. They keep their
 //! slots, so that they go first when they are tried again.
 
 use super::{Entry, Window};
@@ -39,7 +39,7 @@ impl Window {
         self.uncount(tag, &before);
         let after = change(before);
         self.count(tag, &after);
-        // Entries that had to wait may be sendable now, so the search restarts at the oldest.
+        // Restart the search for sendable entries at the oldest, since the new state may have unblocked some.
         self.next = self.base;
         let entry = self.slots[index].as_mut()?;
         entry.state = after;

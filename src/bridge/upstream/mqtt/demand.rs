@@ -3,11 +3,11 @@
 //!
 //! A new filter is asked for at once. One that nobody wants any more stays for [`LINGER_MILLIS`], so that a
 //! client that comes and goes causes no traffic on the uplink. Filters that overlap become one, so that no
-//! message comes twice. Where a rule has too many of them, or where the central broker refuses one, the
-//! rule's own filter takes their place. If that is refused, the single ones are asked for again.
+//! message comes twice. Where a rule has too many of them, or where the central broker rejects one, the
+//! rule's own filter takes their place. If that is rejected, the single ones are asked for again.
 //!
 //! Bounds: [`SUBSCRIPTIONS_MAX`] less [`SPARE`] filters of the whole bridge, unless it has more rules;
-//! [`RECENT_MAX`] and one answer of the local broker for each rule.
+//! [`RECENT_MAX`] and one filter list of the local broker for each rule.
 
 use std::collections::BTreeMap;
 
@@ -164,10 +164,10 @@ impl OnDemand {
         let linger_until = now.plus_millis(LINGER_MILLIS);
         let others =
             std::mem::take(&mut self.recent).into_iter().filter(|(name, _)| !names.contains_key(name));
-        // A filter that a wanted one covers is not needed.
+        // Drop the earlier filters that a wanted filter covers.
         let others = others.filter(|(name, _)| !names.keys().any(|wanted| topic::covers(wanted, name)));
-        // A filter keeps the expiry that it has. But once nothing of the rule is wanted, even the rule's own
-        // filter lingers no longer than any other.
+        // Keep an unwanted filter's expiry. If no filter of the rule is wanted any more, cap it at the usual
+        // linger time, even for the rule's own filter.
         let until = |until: Option<Mono>| match until {
             Some(until) if !names.is_empty() => until,
             until => until.unwrap_or(linger_until).min(linger_until),
@@ -215,7 +215,7 @@ impl OnDemand {
     /// The filters to subscribe to for this rule, of which no two overlap.
     fn filters(&self) -> Vec<String> {
         match self.refused {
-            // Either kind of filter brings the wanted messages, so after a rejection the other is tried.
+            // Subscribe to the rule's whole filter after a narrower one was rejected, and the other way round.
             Refused::One(_) if !self.recent.is_empty() => vec![self.whole.clone()],
             Refused::Whole(_) if self.has_narrower_filters() => {
                 let mut filters = merge_overlapping(self.recent.keys().filter(|name| **name != self.whole));

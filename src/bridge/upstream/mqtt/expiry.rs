@@ -25,7 +25,7 @@ impl Session {
     pub(super) fn login_config(&self) -> LinkConfig {
         let expiry_secs_max = match (self.session_terms, self.login_mode.protocol) {
             (SessionTerms::Long, _) => u32::MAX,
-            // An MQTT 3.1.1 session ends either with its connection or never.
+            // Use a clean session at a standby with MQTT 3.1.1, whose persistent sessions never expire.
             (_, Protocol::V4) => 0,
             (_, Protocol::V5) => STANDBY_EXPIRY_SECS_MAX,
         };
@@ -43,11 +43,11 @@ impl Session {
         match self.login_mode.protocol {
             Protocol::V5 => out.put_slice(&DISCONNECT_AND_END_SESSION),
             Protocol::V4 => {
-                // The DISCONNECT of MQTT 3.1.1 cannot end a persistent session. Without subscriptions
-                // that session at least collects no more messages.
+                // Unsubscribe from all filters, so that the session collects no more messages: an MQTT 3.1.1
+                // DISCONNECT cannot end a persistent session.
                 let names: Vec<String> = self.filters.names().map(str::to_owned).collect();
                 if self.session_terms == SessionTerms::Long && !names.is_empty() {
-                    // The same filters have been encoded before, in SUBSCRIBE.
+                    // Ignore an encoding error, which cannot occur: the same filters were encoded for SUBSCRIBE.
                     let _too_long = self.codec.unsubscribe(LAST_UNSUBSCRIBE_ID, &names, out);
                 }
                 self.codec.disconnect(out);

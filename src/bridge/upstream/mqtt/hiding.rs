@@ -1,7 +1,7 @@
 //! Publishes a message while the bridge does not subscribe to it, so that its PUBACK tells whether anybody else
 //! does. The link decides when: see `link/subscribers/hiding.rs`.
 //!
-//! Nothing waits for the answers to the requests around such a message. A connection that ends between them
+//! Nothing waits for the acks of the requests around such a message. A connection that ends between them
 //! leaves the session without those filters, until the next login subscribes to all filters again.
 //!
 //! A central broker that disconnects at UNSUBSCRIBE would never get a message. So after [`GAP_CLOSES_MAX`] such
@@ -26,7 +26,7 @@ const GAP_CLOSES_MAX: u8 = 3;
 pub(super) struct Gaps {
     last_id: u16,
     awaits_unsuback: bool,
-    /// The connections in a row that the central broker has ended instead of answering an UNSUBSCRIBE.
+    /// The connections in a row that the central broker has ended instead of acknowledging an UNSUBSCRIBE.
     closes: u8,
 }
 

@@ -57,7 +57,7 @@ impl Session {
 
     /// Whether the central broker lacks the will or a state message of this connection.
     pub(super) fn misses_presence(&self) -> bool {
-        // A broker that has ignored the online state still shows the last connection's will.
+        // Count an unacknowledged online state as missing, since the broker still shows the last connection's will.
         let is_ignored = self.presence_reporter.awaits(PresenceTopic::Online)
             && self.login_fallback.has_accepted_online(self.address);
         self.lacks_presence() || self.presence_reporter.is_any_refused() || is_ignored

@@ -1,6 +1,6 @@
 //! Gets a message into a stream that knows its ID, but has not stored it.
 //!
-//! Such an ID is *blocked*, and the stream answers `{"seq":0,"duplicate":true}`. A replicated stream of NATS
+//! Such an ID is *blocked*, and the stream responds with `{"seq":0,"duplicate":true}`. A replicated stream of NATS
 //! 2.10 blocks an ID for a moment while it replicates another copy, so the first remedy is a pause. But if it
 //! was full or has lost its leader meanwhile, the ID stays blocked for the whole duplicate window, and only
 //! another one helps. The price: a copy whose replication outlasts the pause is stored twice.

@@ -2,7 +2,7 @@
 //!
 //! Source: "Client Protocol" of the NATS documentation, and ADR-4 for headers.
 //!
-//! Bounds: [`LINE_BYTES_MAX`], [`MESSAGE_BYTES_MAX`]. A server sends lists of its cluster and answers to
+//! Bounds: [`LINE_BYTES_MAX`], [`MESSAGE_BYTES_MAX`]. A server sends lists of its cluster and acks for
 //! messages, both short.
 
 use std::fmt::Write;
@@ -42,7 +42,7 @@ pub struct Info {
 /// The fields of a client's CONNECT. A field that is `None` is omitted.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Connect<'a> {
-    /// Whether the server is to answer each operation with `+OK`.
+    /// Whether the server is to acknowledge each operation with `+OK`.
     pub verbose: bool,
     /// Whether the server is to check subjects strictly.
     pub pedantic: bool,
@@ -183,7 +183,7 @@ pub(crate) fn pong(out: &mut BytesMut) {
     out.put_slice(b"PONG\r\n");
 }
 
-/// Appends HPUB. `reply` is where the answer is to be sent.
+/// Appends HPUB. `reply` is where the response is to be sent.
 pub fn publish(subject: &str, reply: Option<&str>, headers: &str, payload: &[u8], out: &mut BytesMut) {
     let (reply, space) = reply.map_or(("", ""), |reply| (reply, " "));
     let total = headers.len() + payload.len();
@@ -209,7 +209,7 @@ pub fn headers<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> String 
 }
 
 fn line(out: &mut BytesMut, text: std::fmt::Arguments<'_>) {
-    // Writing into a buffer that grows cannot fail.
+    // Ignore the result, since writing into a growing buffer cannot fail.
     let _grown = write!(out, "{text}\r\n");
 }
 

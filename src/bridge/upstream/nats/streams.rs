@@ -1,8 +1,8 @@
 //! What the bridge can find out about JetStream beside the acknowledgements themselves.
 //!
-//! A server answers "no responders" only if nobody subscribes to the subject. With a plain subscriber and no
+//! A server reports "no responders" only if nobody subscribes to the subject. With a plain subscriber and no
 //! stream it is silent. So when the oldest message stays unacknowledged, the bridge asks which streams take
-//! its subject. The answer counts only if the message is still unacknowledged when it arrives: on a slow
+//! its subject. The response counts only if the message is still unacknowledged when it arrives: on a slow
 //! uplink the acknowledgement comes first.
 
 use bytes::BytesMut;
@@ -33,7 +33,7 @@ pub(crate) struct StreamLookup {
 
 impl StreamLookup {
     /// Appends a request for the streams that capture `subject`, if the oldest unacknowledged message, `tag`,
-    /// is the same as at the previous call. Sends none while an earlier request is recent or unanswered.
+    /// is the same as at the previous call. Sends none while an earlier request is recent or pending.
     pub(crate) fn check(&mut self, tag: Tag, subject: &str, inbox: &str, out: &mut BytesMut) {
         self.skipped = self.skipped.saturating_sub(1);
         if self.oldest.replace(tag) != Some(tag) || self.skipped > 0 || self.requested.is_some() {
@@ -64,7 +64,7 @@ pub(crate) fn lists_no_stream(reply: &[u8]) -> bool {
 }
 
 /// Notices that a stream has stored messages in another order than they were sent in. That happens when it
-/// refuses one message and stores those behind it.
+/// rejects one message and stores those behind it.
 #[derive(Debug, Default)]
 pub(crate) struct OrderCheck {
     /// The previous acknowledgement: message, stream and sequence number.

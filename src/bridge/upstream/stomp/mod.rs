@@ -41,7 +41,7 @@ pub fn session(config: &LinkConfig) -> Session<Stomp> {
     Session::new(Stomp::new(config))
 }
 
-/// Encodes a bridge's messages as STOMP frames, and decodes the central broker's answers.
+/// Encodes a bridge's messages as STOMP frames, and decodes the central broker's responses.
 #[derive(Debug)]
 pub struct Stomp {
     bridge: String,
@@ -182,9 +182,9 @@ impl Dialect for Stomp {
                 self.client.disconnect(&mut frame, "goodbye").map_err(EncodeError::StompFrame)?;
                 out.put_slice(&frame);
             }
-            // Nothing answers a heartbeat, so only `ack_timeout` counts.
+            // Send a heartbeat as the ping. It gets no response, so only `ack_timeout` counts.
             Request::Probe => self.heartbeat(out),
-            // A STOMP bridge receives no messages, so it has none to acknowledge.
+            // Send nothing, since a STOMP bridge receives no messages to acknowledge.
             Request::Accept(_) => {}
         }
         Ok(())
@@ -222,7 +222,7 @@ fn error_text(frame: &Frame<'_>) -> String {
     let message = frame.headers.get("message").unwrap_or_default();
     match (without_frame(&message), without_frame(&String::from_utf8_lossy(frame.body))) {
         (message, body) if body.is_empty() => message,
-        // Some brokers repeat the header in the body.
+        // Use the body alone if it repeats the `message` header, as with some brokers.
         (message, body) if body.contains(&message) => body,
         (message, body) => format!("{message}: {body}"),
     }

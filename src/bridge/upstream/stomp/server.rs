@@ -52,7 +52,7 @@ impl Server {
 
     /// Makes headers safe for RabbitMQ: 3.10 stores an overlong short string and then disconnects every AMQP
     /// consumer that reaches it. A long value moves to the header `long-NAME`, where it may have any length.
-    /// A header with a long name is dropped. Returns a remark if anything was changed.
+    /// A header with a long name is dropped. Returns a warning if anything was changed.
     pub(crate) fn fit(self, headers: &mut Vec<Header<'_>>) -> Option<&'static str> {
         if self != Self::RabbitMq {
             return None;

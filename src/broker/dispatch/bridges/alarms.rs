@@ -1,8 +1,8 @@
 //! Tells bridges of new alarms, their messages of high priority, and of who has published them.
 //!
-//! A link cannot learn that from its deliveries: they name no publisher, and stop while its window is full.
+//! A bridge cannot learn that from its deliveries: they name no publisher, and stop while its window is full.
 //!
-//! Bound: a link has to ask again after each answer, and what comes in between is summed up.
+//! Bound: a bridge has to ask again after each report, and what comes in between is summed up.
 
 use tidegate_model::link::alarms::AlarmPublishers;
 use tidegate_model::{ClientEvent, ConnId, Message};

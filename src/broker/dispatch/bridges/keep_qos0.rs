@@ -1,9 +1,9 @@
 //! QoS 0 messages that a bridge stores and forwards (`keep_qos0`).
 //!
 //! Such a message joins the bridge's queue in order with the others and is delivered to the bridge with
-//! QoS 1. Its publisher gets no acknowledgement, so it cannot be refused and nobody waits for its write: it
+//! QoS 1. Its publisher gets no acknowledgement, so it cannot be rejected and nobody waits for its write: it
 //! is written like a `relaxed` message, unless the central broker acknowledges it first. Where another
-//! message would be refused, it is dropped for that queue and counted.
+//! message would be rejected, it is dropped for that queue and counted.
 
 use tidegate_model::limits::KEEP_QOS0_WITHIN_MILLIS;
 use tidegate_model::{Durability, TopicRule};

@@ -62,7 +62,7 @@ impl Dispatcher {
         for route in routes {
             match route.sink {
                 Sink::Session(key) => self.report_alarm(key, route, message, publisher),
-                // What a queue binds is not forwarded.
+                // Report only messages sent to the named queue itself: bridges do not forward those that it binds.
                 Sink::Group(group) if topic::is_queue(message.topic()) => {
                     let bridges: SmallVec<[SessionKey; 4]> =
                         self.groups[group].bridges(&self.sessions).collect();
@@ -148,7 +148,7 @@ impl Dispatcher {
             return AckOutcome::Other;
         };
         queue.note_topic(*outflow, last);
-        // A job may expire while the bridge holds it, and its queue may keep those that expire.
+        // Make a dead letter of a job that has expired at the bridge, if its named queue keeps expired jobs.
         if *outflow == Outflow::Expired
             && let Some(Slot { queue, redelivery_copy: Some(redelivery_copy), .. }) =
                 self.job_in_flight(key, *id)

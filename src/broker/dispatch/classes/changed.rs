@@ -1,8 +1,8 @@
 //! Rules that have changed since messages were stored: what a session has on the disk then comes before what
 //! it gets in memory alone, since it may be of the same topics.
 //!
-//! The store keeps a mark of the rules under which everything in sessions' queues was stored. At a start with
-//! other rules each session that has messages gets those first, and the mark says that they are mixed, until
+//! The store keeps a hash of the rules under which everything in sessions' queues was stored. At a start with
+//! other rules each session that has messages gets those first, and the hash says that they are mixed, until
 //! a start finds no messages.
 
 use tidegate_model::link::placement::fnv;

@@ -59,7 +59,7 @@ impl Dispatcher {
         let name = format!("{MEMORY_PREFIX}{}", self.sessions[session].client_id());
         let own = self.limits.limits_of_session(self.sessions[session].client_id()).limits;
         let limits = QueueLimits { overflow: Overflow::DropHead, ..own };
-        // A session owns only one queue, so this one belongs to a group with the session as its only member.
+        // Put the queue into a group with the session as its only member: a session owns only one queue.
         let key = self.groups.next_key();
         let serial = self.queues.new_serial();
         let queue = self.queues.insert(Queue::new(Owner::Group(key), serial, None, limits));
@@ -104,7 +104,7 @@ impl Dispatcher {
         }
 
         let share = self.sessions[session].share();
-        // Messages from this sequence number on must wait for older ones in other queues.
+        // Find the sequence number from which messages must wait for older ones in other queues.
         let blocked_from = if self.sessions[session].has_older_first(&self.queues) {
             0
         } else {
@@ -120,8 +120,8 @@ impl Dispatcher {
             if front.seq >= blocked_from || !takes || !self.sessions[session].takes_copies(&front.options) {
                 break;
             }
-            // Only the ACL is checked again. A queued message leaves from here, even if new ones on its topic
-            // now join another queue of the bridge.
+            // Check only the ACL again, not the routing: a queued message leaves from this queue, even if new
+            // ones on its topic now join another queue of the bridge.
             if !self.sessions[session].may_receive(&front.message) {
                 self.stats.dropped_denied += 1;
                 self.queues[queue].discard(&mut self.budget, Discard::Denied, |_| true);

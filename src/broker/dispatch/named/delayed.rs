@@ -13,7 +13,7 @@ use crate::session::Outgoing;
 use crate::session::inflight::RedeliveryCopy;
 
 impl Dispatcher {
-    /// The number of the queue's messages that consumers or prepared transactions hold.
+    /// The number of the queue's messages in flight to consumers or in prepared transactions.
     pub(crate) fn in_flight_from(&self, key: QueueKey) -> u32 {
         self.queues[key].unsettled() - self.delays.count(key)
     }
@@ -43,7 +43,7 @@ impl Dispatcher {
         until: Mono,
     ) {
         if self.delays.has_room(key, &redelivery_copy, &self.budget) {
-            // The cache may be evicted and read again meanwhile.
+            // Mark the job as out of turn, so that it is not loaded a second time if the cache is evicted meanwhile.
             self.queues[key].keep_out_of_turn(seq);
             self.delays.insert(key, seq, redelivery_copy, until, &mut self.timers, &mut self.budget);
         } else {
@@ -139,8 +139,8 @@ impl Dispatcher {
 
     /// Removes the message `seq` from its queue and from the store. Returns `false` if it is not delayed.
     pub(crate) fn discard_delayed(&mut self, key: QueueKey, seq: Seq, cause: Discard) -> bool {
-        // The queue may have waited only for this message. The caller can be in the middle of a publish, so
-        // deliveries go on in the next turn.
+        // Resume a queue that this message has blocked by a timer, not at once: the caller can be in the middle
+        // of a publish.
         let was_held_back = self.delays.holds_back(key);
         let Some(redelivery_copy) = self.take_delayed(key, seq) else { return false };
         if was_held_back {
@@ -159,7 +159,7 @@ impl Dispatcher {
     pub(crate) fn end_delays_of(&mut self, session: SessionKey) {
         let own = self.sessions[session].queue();
         self.rereads.forget(own, &mut self.timers);
-        // A reread may have passed over messages that are in flight by now.
+        // Clear the out-of-turn marks of the messages in flight, which a reread may have set.
         for slot in self.sessions[session].inflight().iter().filter(|slot| slot.queue.key == own) {
             self.queues[own].returned_out_of_turn(slot.seq);
         }

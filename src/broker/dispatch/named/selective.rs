@@ -65,7 +65,7 @@ impl Dispatcher {
         }
         let mut readers = self.groups[key].readers_of(from..=next, &self.queues[queue]);
         for entry in entries {
-            // Once a consumer has taken the message, the other readers skip it. A browser takes nothing.
+            // Track whether a consumer has taken the message, so that the other readers skip it. Browsers take none.
             let mut is_taken = false;
             readers.retain(|&at| {
                 let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)

@@ -30,7 +30,8 @@ impl Dispatcher {
             self.pump_own(key, now);
             self.pump_groups(key, now);
         }
-        // Only a delivery ends a turn. With QoS 2, every second call finds no room, and one side would starve.
+        // Alternate the sources only after a delivery: with QoS 2 every second call finds no room, so one would
+        // starve.
         if self.sessions[key].inflight().count() > in_flight {
             self.sessions[key].alternate_sources();
         }

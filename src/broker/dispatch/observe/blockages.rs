@@ -108,7 +108,7 @@ impl Dispatcher {
         let wait = if waits { wait_max } else { Duration::ZERO };
 
         for &FullQueue { key, claim, obstacle } in full {
-            // No consumer could make room for a message that exceeds the limit by itself.
+            // Record no blockage for a message that exceeds the limit by itself: no consumer could make room for it.
             if obstacle != Obstacle::Oversize {
                 self.blockages.note(key, &self.queues[key], claim, wait, now);
             }
@@ -144,7 +144,8 @@ impl Dispatcher {
         match self.disk_shortage(key, claim) {
             None => false,
             Some(shortage) if shortage.cause == NoSpace::Stalled => true,
-            // Dropped messages free room with the next checkpoint.
+            // Count the queue as having room if older messages are being dropped: the next checkpoint frees their
+            // space.
             Some(shortage) if shortage.displacing == Displacing::Soon => false,
             Some(shortage) => verdict_on_full_disk(queue, shortage) == OverflowOutcome::Reject,
         }

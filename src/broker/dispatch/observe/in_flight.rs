@@ -1,4 +1,4 @@
-//! Which clients hold unacknowledged messages. Each query visits every session, so that a delivery costs nothing.
+//! Which clients have unacknowledged messages. Each query visits every session, so that a delivery costs nothing.
 
 use tidegate_model::status::FullWindow;
 
@@ -6,7 +6,7 @@ use crate::Broker;
 use crate::session::Session;
 
 impl Broker {
-    /// The clients that hold messages of the named queue or shared subscription `name`, each with their number.
+    /// The clients with messages of the named queue or shared subscription `name` in flight, each with their number.
     pub fn holders_of(&self, name: &str) -> impl Iterator<Item = (&str, u64)> {
         let dispatcher = &self.dispatcher;
         let group = dispatcher.groups.by_name().get(name);
@@ -19,7 +19,7 @@ impl Broker {
         })
     }
 
-    /// The subscribers whose window is full. One that holds only jobs of named queues is left out, since a job may
+    /// The subscribers whose window is full. One that has only jobs of named queues is left out, since a job may
     /// take long.
     pub fn full_windows(&self) -> impl Iterator<Item = FullWindow<'_>> {
         self.dispatcher.sessions.iter().filter_map(|(_, session)| self.full_window(session))

@@ -1,4 +1,4 @@
-//! What the broker has refused, with the names and reasons that only it knows. The hub adds the client's
+//! What the broker has rejected, with the names and reasons that only it knows. The hub adds the client's
 //! address and records it.
 //!
 //! Bound: [`NOTICES_MAX`] in one turn of the hub. Immediate repetitions are only counted.
@@ -10,11 +10,11 @@ use tidegate_model::refusals::{Cause, Lack};
 
 use super::Observer;
 
-/// The most refused requests that are remembered until the event loop collects them. Further ones go
+/// The most rejected requests that are remembered until the event loop collects them. Further ones go
 /// unreported.
 const NOTICES_MAX: usize = 32;
 
-/// The cause of a refusal, and particulars for the operator, such as the topic or the limit.
+/// The cause of a rejection, and particulars for the operator, such as the topic or the limit.
 #[derive(Clone, Debug)]
 pub(crate) struct Why {
     pub(crate) cause: Cause,
@@ -36,16 +36,16 @@ impl From<(Cause, String)> for Why {
     }
 }
 
-/// A request of a client that the broker has refused.
+/// A request of a client that the broker has rejected.
 #[derive(Clone, Debug)]
 pub struct Notice {
     /// The connection on which the request came.
     pub conn: ConnId,
-    /// The client ID of the refused client.
+    /// The client ID of the rejected client.
     pub client: Arc<str>,
     /// The user name with which the client has logged in, if any.
     pub user: Option<Arc<str>>,
-    /// Why the request was refused.
+    /// Why the request was rejected.
     pub cause: Cause,
     /// The particulars, such as a topic or a limit, worded to fit into the sentence of `cause`.
     pub detail: String,
@@ -53,26 +53,26 @@ pub struct Notice {
     pub lack: Option<Lack>,
     /// The topic or filter that the ACL has denied, if that is the cause.
     pub topic: Option<Box<str>>,
-    /// How many times in a row the same request was refused.
+    /// How many times in a row the same request was rejected.
     pub count: u64,
     /// The subject of the request, such as its topic, by which a repetition is recognized.
     about: Box<str>,
 }
 
 impl Observer {
-    /// Whether a request was refused since the last [`take_notices`](Self::take_notices).
+    /// Whether a request was rejected since the last [`take_notices`](Self::take_notices).
     #[inline]
     pub fn has_notices(&self) -> bool {
         !self.notices.is_empty()
     }
 
-    /// Takes the refusals since the last call.
+    /// Takes the rejections since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices)
     }
 
-    /// Whether the caller should explain a refusal and [report](Self::refused) it. `false` if the list is
-    /// full, or if the refusal repeats the previous one, whose count then grows.
+    /// Whether the caller should explain a rejection and [record](Self::refused) it. `false` if the list is full,
+    /// or if the rejection repeats the previous one, whose count then grows.
     pub(crate) fn is_new_refusal(&mut self, conn: ConnId, about: &str) -> bool {
         let repeated = self.notices.last_mut().filter(|last| last.conn == conn && *last.about == *about);
         let Some(last) = repeated else { return self.notices.len() < NOTICES_MAX };
@@ -80,7 +80,7 @@ impl Observer {
         false
     }
 
-    /// Records that the client on `conn` was refused a request about `about`, such as a topic.
+    /// Records that a request of the client on `conn` was rejected. `about` is what it concerned, such as a topic.
     pub(crate) fn refused(
         &mut self,
         conn: ConnId,

@@ -191,7 +191,7 @@ impl<'a> Reasons<'a> {
     /// Whether there is room again where a rejected message has found none.
     pub(crate) fn has_room_after(&self, lack: Lack) -> bool {
         match lack {
-            // A slow consumer makes room for one message now and then, and its queue still needs the remedy.
+            // Require the queue to have halved: a slow consumer frees one place now and then, which solves nothing.
             Lack::Queue { queue, messages } => {
                 self.queues.get(queue).is_none_or(|queue| queue.messages() * 2 < messages)
             }
@@ -264,7 +264,7 @@ impl<'a> Reasons<'a> {
         }
     }
 
-    /// Why a connection request was refused.
+    /// Why a connection request was rejected.
     pub(crate) fn why_not_connected(
         &self,
         request: &ConnectRequest,

@@ -14,8 +14,8 @@ use crate::dispatch::publish::rejection::Rejection;
 use crate::origin::MessageOrigin;
 
 impl Dispatcher {
-    /// Records for operators that the session's client was rejected a request about `about`. `why` is not
-    /// called for a repetition.
+    /// Records for operators that a request of the session's client was rejected. `about` is what it concerned.
+    /// `why` is not called for a repetition.
     #[cold]
     pub(crate) fn notice<W: Into<Why>>(
         &mut self,
@@ -28,8 +28,8 @@ impl Dispatcher {
         }
     }
 
-    /// Records for operators that a client or a bridge was rejected a request concerning `about`, such as a
-    /// topic. For a bridge, use it only for rejections that the bridge cannot resolve by itself.
+    /// Records for operators that a request of a client or a bridge was rejected. `about` is what it concerned,
+    /// such as a topic. For a bridge, use it only for rejections that the bridge cannot resolve by itself.
     pub(crate) fn notice_any<W: Into<Why>>(
         &mut self,
         key: SessionKey,
@@ -107,7 +107,7 @@ impl Dispatcher {
         });
     }
 
-    /// Records for operators why a connection request was refused.
+    /// Records for operators why a connection request was rejected.
     #[cold]
     pub(crate) fn notice_connect(
         &mut self,

@@ -62,7 +62,7 @@ pub struct TopicRate {
     pub bytes_per_s: f64,
 }
 
-/// Why a request to watch live traffic is refused.
+/// Why a request to watch live traffic is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
     /// The topic filter is invalid.

@@ -120,19 +120,19 @@ const NUMBER_BITS: u32 = 20;
 /// divided by the golden ratio.
 const SPREAD: u32 = 0x9e37_79b9;
 
-/// Whether a client's next message is sampled for the list of its recent topics. `noted` is the client's
+/// Whether a client's next message is sampled for the list of its recent topics. `noted` is the client's sampling
 /// state: the current second, and how many messages have come in it.
 #[inline]
 pub(super) fn is_counted(noted: &mut u32, now: Now) -> bool {
     let second = (now.mono.0 / 1_000_000) as u32;
     let begun = second << NUMBER_BITS;
     let number = noted.wrapping_sub(begun);
-    // A new second has begun.
+    // Restart the count at 1 if a new second has begun.
     if number >= 1 << NUMBER_BITS {
         *noted = begun + 1;
         return true;
     }
-    // The count must not overflow into the bits of the second.
+    // Stop counting at the maximum, so that the count does not overflow into the bits of the second.
     if number == (1 << NUMBER_BITS) - 1 {
         return false;
     }
@@ -140,10 +140,10 @@ pub(super) fn is_counted(noted: &mut u32, now: Now) -> bool {
     if number < ALL_PER_S_MAX {
         return true;
     }
-    // The sample differs each second, so that a poller which sends its topics in the same order is seen with
-    // all of them after a while.
+    // Hash the second to sample other messages each time, so that a poller which sends its topics in the same
+    // order is seen with all of them after a while.
     let wanted = second.wrapping_mul(SPREAD) >> (32 - NUMBER_BITS);
-    // One message is sampled between each two powers of two.
+    // Mask the bits below the highest one, so that one message is sampled between each two powers of two.
     let below = (1 << number.ilog2()) - 1;
     (number ^ wanted) & below == 0
 }

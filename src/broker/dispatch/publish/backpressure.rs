@@ -31,9 +31,9 @@ const EFFECTS_HIGH: usize = 2048;
 /// What became of a command.
 #[derive(Debug)]
 pub enum Handled {
-    /// The command was carried out. If it has an answer, that is on its way.
+    /// The command was carried out. If it has an ack, that is on its way.
     Done,
-    /// The command was rejected, as this event says. The client gets the event too, perhaps behind answers
+    /// The command was rejected, as this event says. The client gets the event too, perhaps behind acks
     /// that wait for the store.
     Refused(Box<ClientEvent>),
     /// Nothing was done: the command is to be tried again later, and its client waits.
@@ -47,7 +47,7 @@ impl Handled {
         Self::NotNow(NotNow { command: Box::new(command), consumer: None })
     }
 
-    /// The result for a command that is answered with `event`.
+    /// The result for a command that is acknowledged with `event`.
     pub(crate) fn answered(event: &ClientEvent, is_rejected: bool) -> Self {
         if is_rejected { Self::Refused(Box::new(event.clone())) } else { Self::Done }
     }
@@ -82,7 +82,7 @@ pub(crate) enum MayWait {
 }
 
 impl Dispatcher {
-    /// Whether so many writes, or answers that depend on them, wait for the disk that the broker must accept
+    /// Whether so many writes, or acks that depend on them, wait for the disk that the broker must accept
     /// no further command.
     #[inline]
     pub(crate) fn is_saturated(&self) -> bool {
@@ -111,9 +111,10 @@ impl Dispatcher {
 
         let waits_under = |overflow| may_wait == MayWait::Always || overflow == Overflow::Block;
         match rejection {
-            // Waiting helps with a full disk, but not with the limit on the number of queues.
+            // Wait for a new queue only if the disk is full: the limit on the number of queues does not go away.
             Rejection::NoQueue(overflow) => self.disk.store_is_full() && waits_under(*overflow),
-            // Room among the retained messages may never come, but a large commit's reservation ends.
+            // Wait for room among the retained messages only while a large commit reserves some: else it may
+            // never come.
             Rejection::Retained(NotRetained::Limit) => {
                 may_wait == MayWait::Always && self.retained.has_reserved_room()
             }
@@ -123,7 +124,8 @@ impl Dispatcher {
                     let queue = &self.queues[*key];
                     match obstacle {
                         Obstacle::Disk(shortage) if shortage.cause == NoSpace::Stalled => return false,
-                        // `drop-head` frees room with the next checkpoint, which is worth a wait under any policy.
+                        // Wait under any policy if older messages are being dropped: the next checkpoint frees
+                        // their space.
                         Obstacle::Disk(shortage) if shortage.displacing == Displacing::Soon => {
                             self.disk.note_waiting(queue)
                         }
@@ -197,13 +199,14 @@ impl Dispatcher {
         let (routes, rule_index) = self.router.route_and_rule(message.topic());
         let treatment = self.classes.treatment(rule_index);
         let owners = self.owners();
-        // A client that waited for its own queue could never send the acknowledgements that end the wait.
+        // Exclude the publisher's own queues: while paused, it could never send the acknowledgements that end the
+        // wait.
         let may_wait_for = |route: &&Route| match route.sink {
             Sink::Session(key) => key != publisher && route.grant.qos != Qos::AtMostOnce,
             Sink::Group(key) => !self.groups[key].has_member(publisher),
         };
         let mut receivers = Receivers::default();
-        // The routes take turns in coming first, since only one other receiver is watched at a time.
+        // Rotate the first route by the clock, since only one other receiver is watched at a time.
         let first = usize::try_from(now.0).unwrap_or(0) % routes.len().max(1);
         for route in routes[first..].iter().chain(&routes[..first]).filter(may_wait_for) {
             let (_, key) = owners.queue_of(route.sink, treatment);

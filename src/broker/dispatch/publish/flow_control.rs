@@ -1,5 +1,5 @@
 //! Flow control: publishers go at the pace of connected consumers, so that these are served from memory.
-//! [`FlowControl`] is asked whether a publisher may go on, and answers yes or what it waits for.
+//! [`FlowControl`] decides whether a publisher may go on, or what it waits for.
 //!
 //! A queue whose consumer is connected may fill a part of the memory that no other queue needs just now. Once
 //! it holds more, it is *awaited*: messages for it are given back, and their connections are not read, until
@@ -135,10 +135,10 @@ impl FlowControl {
         would_spill: impl FnOnce() -> bool,
     ) -> bool {
         let is_behind = match queue.flow.state {
-            // This consumer has proved too slow to wait for, and is served from disk.
+            // Never wait for a lagging consumer: it has proved too slow, and is served from disk.
             ConsumerState::Lags => false,
             ConsumerState::Awaited => true,
-            // One large message can send the queue of a healthy consumer to disk before it is awaited.
+            // Wait if this message alone would spill a healthy consumer's queue to disk, as a large one can.
             ConsumerState::KeepsUp => {
                 queue.is_volatile()
                     && (queue.cache_len() > 0 || !owners.takes(queue, size, self.inflight_bytes_max))
@@ -169,7 +169,7 @@ impl FlowControl {
         self.await_queue(key, queue);
         let clocks = queue.flow.clocks();
         clocks.asked = true;
-        // The periodic check uses this to see whether the pause leaves another consumer idle.
+        // Remember another queue of the publisher, so that the periodic check sees if the pause leaves that idle.
         clocks.other = other.or_else(|| self.publishers.get(&publisher)?.feeds(now));
         Some(Wait { queue: QueueRef { key, serial: queue.serial() }, since: now, owes: false })
     }
@@ -185,8 +185,8 @@ impl FlowControl {
         let queue = queues.current_mut(wait.queue).filter(|queue| queue.flow.state == ConsumerState::Awaited);
         let Some(queue) = queue else { return false };
         queue.flow.clocks().asked = true;
-        // The publisher's acknowledgements are unread behind its message. Two clients that flood each other
-        // would stop each other for good.
+        // End the wait early if the publisher owes acknowledgements, which are unread behind its message. Two
+        // clients that flood each other would otherwise deadlock.
         let is_over = wait.owes && now.0 - wait.since.0 >= OWING_MICROS_MAX;
         if is_over {
             self.let_through(publisher, OWING_FREE_MICROS, now);
@@ -303,8 +303,8 @@ impl FlowControl {
         if queue.flow.state != ConsumerState::Awaited {
             return;
         }
-        // A publisher waits behind what is in flight: a large message, say, or those of another queue. Only
-        // its consumer can change that.
+        // Keep publishers paused while the cache is empty and they still ask: they wait behind what is in flight,
+        // such as a large message, and only the consumer can change that.
         let is_all_in_flight = queue.cache_len() == 0 && queue.flow.clocks().asked;
         if !owners.has_client(queue) {
             self.end_wait(queue);
@@ -320,7 +320,7 @@ impl FlowControl {
     fn await_if_disk_bound(&mut self, key: QueueKey, queue: &mut Queue, owners: Owners<'_>, now: Mono) {
         let is_waiting_for_disk = queue.cache_len() == 0 && owners.takes(queue, 0, self.inflight_bytes_max);
         let settled = queue.settled_bytes();
-        // With small caches the disk serves less at a time.
+        // Lower the threshold for small caches, with which the disk serves less at a time.
         let enough = DISK_BOUND_BYTES.min(self.cache_bytes_max as u64 * DISK_BOUND_CACHES);
         if queue.flow.clocks().disk_bound_bytes(settled, is_waiting_for_disk) >= enough
             && queue.flow.is_backoff_over(now)
@@ -337,7 +337,7 @@ impl FlowControl {
         let lags = queue.flow.state == ConsumerState::Lags;
         let part = if lags { CAUGHT_UP_PART } else { 2 };
         let is_behind = queue.is_spilled() || queue.cache_memory() > self.memory_share(queue, budget) / part;
-        // A stalled consumer's queue can be short, because most of it is in flight.
+        // Require progress too: a stalled consumer's queue can be short because most of it is in flight.
         let has_recovered = queue.flow.is_backoff_over(now) && !queue.flow.is_stalled(now);
         if !is_behind && (!lags || has_recovered) {
             self.end_wait(queue);
@@ -349,7 +349,7 @@ impl FlowControl {
     /// other queues grow.
     fn memory_share(&self, queue: &Queue, budget: &MemoryBudget) -> usize {
         let share = budget.free(!queue.is_lasting()) / MEMORY_SHARE_PART;
-        // With a configured bound for each queue, publishers wait before it is reached.
+        // Cap the share at half of a configured cache size, so that publishers pause before that is reached.
         if self.cache_is_set { share.min(self.cache_bytes_max / 2) } else { share }
     }
 
@@ -376,7 +376,7 @@ impl FlowControl {
 
 /// Whether publishers wait for the queue, and its consumer makes enough progress for that to continue.
 fn stays_awaited(key: QueueKey, queues: &mut Queues, owners: Owners<'_>, now: Mono) -> bool {
-    // A slow subscriber must not set the pace for a fast one that the same publisher feeds.
+    // Look up another queue of the same publishers: a slow subscriber must not set the pace for a fast one.
     let other = queues[key].flow.clocks().other.and_then(|other| queues.current_mut(other));
     let others_are_idle = other.is_some_and(|other| other.messages() == 0 && owners.has_client(other));
     let queue = &mut queues[key];

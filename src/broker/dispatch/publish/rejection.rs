@@ -1,7 +1,7 @@
 //! Why a message is rejected.
 //!
 //! The code that rejects a message says why. Whether its publisher waits, which queue counts as blocked, and what
-//! the log says all follow from that one answer.
+//! the log says all follow from that one value.
 
 use tidegate_model::{Overflow, PublishOutcome, QueueKey};
 

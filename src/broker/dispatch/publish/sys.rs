@@ -22,7 +22,7 @@ impl Dispatcher {
     pub(crate) fn send_sys(&mut self, message: &Message, now: Now) {
         let routes = self.router.route(message.topic());
         let mut plan = std::mem::take(&mut self.plan);
-        // The message joins no queue, so none can reject it.
+        // Plan the copies, which cannot fail: the message joins no queue, so none can reject it.
         if self.plan_routes(&routes, Treatment::default(), message, MessageOrigin::Will, &mut plan).is_ok() {
             plan.retain(|planned| match planned.sink {
                 Sink::Session(key) => self.sessions[key].conn().is_some(),

@@ -3,7 +3,7 @@
 //! The exception is the *copy* of a retained message, which a new subscription or a central broker needs
 //! whatever its age. A copy is always delivered. But in the queue of an offline consumer it would keep a pass
 //! from reaching the messages behind it, so there its age counts from when the consumer went offline.
-//! A connected bridge can hold its copies for weeks under a data budget, so a pass steps over those of a bridge.
+//! A connected bridge can keep its copies queued for weeks under a data budget, so a pass steps over those of a bridge.
 //!
 //! Copies are recognized by what is stored with them, so a restart changes nothing.
 //!
@@ -104,7 +104,8 @@ impl Dispatcher {
         let is_copy = if session.client_id().starts_with(LINK_PREFIX) {
             is_marked_as_copy(options)
         } else {
-            // With Retain As Published a publication looks like a copy. It counts as one until it is replaced.
+            // Compare with the retained value: with Retain As Published, a publication counts as a copy until
+            // replaced.
             self.retained.get(message.topic()).is_some_and(|value| {
                 value.published() == message.published() && value.payload() == message.payload()
             })

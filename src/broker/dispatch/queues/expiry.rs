@@ -125,7 +125,7 @@ impl Dispatcher {
     pub(crate) fn plan_pass_by_age(&mut self, key: QueueKey, message: &Message, now: Now) {
         let queue = &self.queues[key];
         let Some(at) = queue.too_old_at(message.published(), &self.calendar) else { return };
-        // Nearly always a search is planned for an older message.
+        // Return early if a search is already planned for an older message, which is nearly always so.
         if !queue.pass.is_later_than(now.mono.plus_millis(at.millis_since(now.wall))) {
             return;
         }
@@ -217,7 +217,7 @@ impl Dispatcher {
                     from = entry.seq + 1;
                 }
                 None if !queue.is_spilled() => break None,
-                // The rest is on disk. This function is called again when the read has finished.
+                // Stop while the next page is being read from disk. This function is called again when it arrives.
                 None if matches!(queue.load(), Load::Asked { .. }) => return,
                 None if queue.load() == Load::Idle && has_room => return self.ask(key, page, None),
                 None => break Some(retry_at(queue.serial(), now.mono)),
@@ -225,13 +225,13 @@ impl Dispatcher {
         };
         let mut next = Mono::earliest([copies_due, rest_due]);
 
-        // Deliveries in flight grow old too, and may return to the queue.
+        // Plan another pass while deliveries are in flight: they grow old too, and may return to the queue.
         if situation.age_secs_max.is_some() && self.queues[key].unsettled() > 0 {
             next = Mono::earliest([next, Some(now.mono.plus_millis(situation.interval_millis()))]);
         }
 
         self.queues[key].note_pass_end(now.wall);
-        // An offline session has no use for the page that the pass has loaded.
+        // Evict the page that the pass has loaded, since an offline session has no use for it.
         if !situation.is_connected && !situation.is_swept {
             self.queues[key].trim(0, &mut self.budget);
         }

@@ -30,7 +30,8 @@ impl Dispatcher {
             self.loads.end();
             self.continue_pass(key, now);
             if let Owner::Session(session) = self.queues[key].owner() {
-                // The session's messages with the durability `memory` do not wait for the file.
+                // Resume the session's deliveries: its messages with the durability `memory` do not wait for the
+                // file.
                 self.pump_session(session, now);
             }
         }

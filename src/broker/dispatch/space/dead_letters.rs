@@ -64,7 +64,7 @@ impl RejectedBy {
             return Some(Self::CentralBroker);
         }
 
-        // A named queue may be called like a durable subscription.
+        // Check that no named queue has this name, since one may be called like a durable subscription.
         let is_subscription = |origin: &str| {
             origin.starts_with(DURABLE_SUBSCRIPTION_PREFIX)
                 && !groups.by_name().contains_key(&*format!("{QUEUE_PREFIX}{origin}"))
@@ -186,7 +186,7 @@ impl DeadLetters {
         };
         let Some(mut tally) = Tally::decode(value) else { return };
 
-        // Damage may have cost the queue its newest messages, whose numbers then come again.
+        // Clamp to the queue's tail: damage may have cost the newest messages, whose numbers are then used again.
         tally.confirmed_below = tally.confirmed_below.min(queues[queue].tail());
         self.has_unconfirmed |= tally.unconfirmed_bytes > 0;
         self.tallies.insert(id, tally);

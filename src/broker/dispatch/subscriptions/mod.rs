@@ -63,7 +63,7 @@ impl Dispatcher {
             return Err(SubscribeOutcome::NotAuthorized);
         }
         let is_new = !session.subscriptions().contains_key(&*asked.filter);
-        // A shared subscription that becomes durable stores what waits in it.
+        // Reject a persistent session's shared subscription on a full store: it would store the waiting messages.
         let full = self.disk().store_is_full() && filter.is_shared() && session.is_durable();
         if is_new && (full || !self.is_within_quota(key, &asked.filter, &filter)) {
             return Err(SubscribeOutcome::QuotaExceeded);
@@ -104,7 +104,7 @@ impl Dispatcher {
     /// Whether there is memory for a subscription or consumer with this filter, which needs `bytes` beside
     /// its nodes in the router.
     pub(super) fn has_room_to_subscribe(&self, filter: &str, bytes: usize) -> bool {
-        // The reserve is for new named queues, above all the one for dead letters.
+        // Keep a reserve of this memory for new named queues, above all the one for dead letters.
         const RESERVE_PART: usize = 16;
         self.pools.subscriptions.has_room_above(bytes + self.router.growth(filter), RESERVE_PART)
     }
@@ -160,7 +160,7 @@ impl Dispatcher {
                 if self.groups[group].ends_with_next_member() {
                     self.note_queue_end(self.groups[group].queue());
                 }
-                // A session may subscribe to a named queue with several filters.
+                // Leave a named queue only with the last subscription to it: a session may use several filters.
                 let mut others = self.sessions[key].subscriptions().values();
                 if !self.groups[group].is_named() || !others.any(|other| other.group == Some(group)) {
                     self.leave_group(key, group, None, now);

@@ -14,7 +14,7 @@ use crate::queue::Discard;
 impl Dispatcher {
     /// Puts new access rules into force, and recomputes the rights of every session.
     pub(crate) fn set_access(&mut self, rules: AccessRules) {
-        // A comparison reads every rule, so it is made once and not for each session.
+        // Compare the ACLs once, and not for each session, since that reads every rule.
         let is_same_acl = self.access.rules().rules == rules.rules;
         self.access = Access::new(rules);
         let keys: Vec<SessionKey> = self.sessions.iter().map(|(key, _)| key).collect();

@@ -57,12 +57,12 @@ impl Dispatcher {
         let selector = std::str::from_utf8(text).ok().and_then(|text| Selector::parse(text).ok());
         match find(number) {
             Some(key) => {
-                // A selector of a newer release that this one cannot parse selects everything.
+                // Leave the selector unset if this release cannot parse it, so that everything is selected.
                 let selector = selector.map(Arc::new);
                 self.subscription_bytes.add(selector.as_ref().map_or(0, |selector| selector.memory()));
                 self.sessions[key].select(selector);
             }
-            // The row has outlived its session.
+            // Delete the row, which has outlived its session.
             None => self.journal.delete(Space::Broker, row.into()),
         }
         Some(())

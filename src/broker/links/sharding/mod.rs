@@ -149,7 +149,7 @@ impl Sharding {
             self.running[at].enter_members(&mut dispatcher.sessions);
             self.check(dispatcher, at, now);
         }
-        // A bridge without queues is gone for good.
+        // Delete the stored state of each bridge that has no queues any more.
         self.stored.retain(|bridge, _| {
             let has_queues = sessions_of_bridge(&dispatcher.sessions, bridge).next().is_some();
             if !has_queues {
@@ -204,8 +204,8 @@ impl ShardedBridge {
             let (link, _) = Priority::split(sessions[key].client_id())?;
             sessions.of_client(link).filter(|main| sessions[*main].kind().is_bridge())
         };
-        // The queue of a priority that no rule uses any more is drained by its link, and keeps its place in
-        // the order.
+        // Include the queue of a priority that no rule uses any more: its link drains it, and it keeps its place
+        // in the order.
         let own = sessions_of_bridge(sessions, &self.wanted.bridge);
         let main_sessions: BTreeMap<_, _> =
             own.filter_map(|(_, key)| Some((key, main_session_of(key)?))).collect();
@@ -227,20 +227,20 @@ fn first_state(
 ) -> Option<ShardingState> {
     let sessions = || sessions_of_bridge(tables.sessions, &wanted.bridge);
     let mut state = stored.unwrap_or_else(|| {
-        // Until now it had one broker, for which messages wait.
+        // Start from the single broker of a plain bridge if messages still wait for that.
         let waits = sessions().any(|(name, key)| name.is_empty() && tables.has_backlog(key));
         let list = if waits { vec![("".into(), 1)] } else { wanted.list.clone() };
         ShardingState { list, mark: wanted.mark, since: now, barriers: Vec::new() }
     });
-    // Somebody has deleted a queue while the bridge was not configured: its topics go to the others.
+    // Remove the brokers whose queue was deleted while the bridge was not configured. Others get their topics.
     state.list.retain(|(name, _)| tables.sessions.of_client(&queue_of(&wanted.bridge, name)).is_some());
-    // Another order of the same brokers is no change.
+    // Compare the lists as sets: another order of the same brokers is no change.
     let is_same =
         state.list.len() == wanted.list.len() && state.list.iter().all(|one| wanted.list.contains(one));
     if is_same || state.list.iter().all(|(_, weight)| *weight == 0) {
         state.list.clone_from(&wanted.list);
     }
-    // A queue that has ended and was made again counts from the start.
+    // Clamp each barrier to its queue's tail: a queue that was deleted and created again counts from 1.
     for (queue, barrier) in state.barriers.iter_mut().flatten() {
         let tail = tables.sessions.of_client(queue).map_or(1, |key| tables.own(key).tail());
         barrier.queue = barrier.queue.min(tail);

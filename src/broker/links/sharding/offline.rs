@@ -49,7 +49,7 @@ impl ShardedBridge {
                 continue;
             }
             let before = self.offline.waited.get(key).copied().unwrap_or(0);
-            // Only the time counts in which some link was up.
+            // Count the link's downtime only from when another link was up.
             let down_millis =
                 |up_since: Wall| if is_up { 0 } else { now.wall.millis_since(since.max(up_since)) };
             let millis = first_up_since.map(|up_since| down_millis(up_since).max(before + pause));

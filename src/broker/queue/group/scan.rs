@@ -2,7 +2,7 @@
 //! that are read for them and not kept.
 //!
 //! A consumer with a selector takes what it wants out of turn and remembers how far it has scanned. A browser
-//! gets copies, up to what was the end of the queue when it started. So neither holds up the others, and a
+//! gets copies, up to what was the end of the queue when it started. So neither blocks the others, and a
 //! message is read twice for a consumer only if that had no room for it. If all scanners have selectors, the
 //! store filters the page for them; one that comes later needs a page of its own.
 //!
@@ -182,7 +182,8 @@ impl Group {
         let mut readers = self.scanners();
         readers.retain(|at| {
             let scanner = self.scanner(*at);
-            // A browser sees everything in order, so the cache comes first.
+            // Let a browser read a page only after it has seen the whole cache, so that it gets the messages in
+            // order.
             let is_in_order = scanner.browse.is_none() || queue.next_waiting(scanner.scan).is_none();
             let is_page_complete = scanner.is_asked_for || !queue.is_filtered();
             is_in_order && is_page_complete && range.contains(&scanner.scanned_to().max(queue.spilled_from()))

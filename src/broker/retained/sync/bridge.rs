@@ -93,11 +93,11 @@ pub(super) struct Target {
     pub(super) pause: SweepPause,
     /// Set if the central broker has said that it keeps no retained values.
     pub(super) lacks_retain: bool,
-    /// When all retained values are to be resent because a login got no answer. That login may have made a
+    /// When all retained values are to be resent because a login got no response. That login may have made a
     /// new session, which the next login cannot tell from the old one.
     pub(super) sweep_due: Option<Wall>,
-    /// Set if a resend of all retained values is scheduled only in case the current login gets no answer. The
-    /// answer then cancels the resend.
+    /// Set if a resend of all retained values is scheduled only in case the current login gets no response. The
+    /// response then cancels the resend.
     pub(super) awaits_answer: bool,
 }
 
@@ -153,15 +153,15 @@ impl Target {
         }
     }
 
-    /// Schedules a resend of all retained values in case the login that starts now gets no answer.
+    /// Schedules a resend of all retained values in case the login that starts now gets no response.
     pub(super) fn start_login(&mut self, now: Wall) {
         let was_sure = self.sweep_due.is_none();
         self.suspect_new_session(now);
         self.awaits_answer = was_sure;
     }
 
-    /// Records that a login was answered, and cancels the resend of retained values that was scheduled in
-    /// case it was not.
+    /// Records that a login has got a response, and cancels the resend of retained values that was scheduled in
+    /// case it got none.
     pub(super) fn end_login(&mut self) {
         if std::mem::take(&mut self.awaits_answer) {
             self.sweep_due = None;
@@ -177,16 +177,16 @@ impl Target {
         self.start_deferred(is_metered, now);
     }
 
-    /// The milliseconds until all retained values may be resent, if a lost session or an unanswered login
+    /// The milliseconds until all retained values may be resent, if a lost session or a login without a response
     /// calls for that.
     pub(super) fn deferred_millis(&self, is_metered: bool, now: Wall) -> Option<u64> {
         let due = if self.is_deferred { now } else { self.sweep_due? };
-        // A central broker that never resumes a session would otherwise get all values at each reconnect.
+        // Pause between resends if the central broker never resumes a session, or each reconnect would cause one.
         let pause_end = if self.resumes { None } else { self.pause.end(is_metered) };
         Some(due.max(pause_end.unwrap_or(now)).millis_since(now))
     }
 
-    /// Starts to resend all retained values if a lost session or an unanswered login calls for it. Returns
+    /// Starts to resend all retained values if a lost session or a login without a response calls for it. Returns
     /// the milliseconds to wait if such a resend is scheduled but not yet due.
     pub(super) fn start_deferred(&mut self, is_metered: bool, now: Wall) -> Option<u64> {
         let wait_millis = self.deferred_millis(is_metered, now)?;
@@ -330,7 +330,7 @@ impl Bridge {
         let has_room = self.has_room_for_gap(cx);
         let in_use = self.central(owner);
         for central in self.centrals_to_tell(owner, change.is_deletion) {
-            // A queued message goes only to the central broker in use.
+            // Record the queue only for the central broker in use, the only one that a queued message reaches.
             let queue = if central == in_use { change.queue } else { None };
             let change = Change { queue, ..change };
             self.open(central, topic, change, has_room, cx.journal);
@@ -376,7 +376,7 @@ impl Bridge {
         if bytes > bytes_max {
             self.wake_at(cx.now.mono);
         }
-        // A transaction must fit into one record of the store.
+        // Add no gap to an atomic step that fills half of the write-ahead log: it must fit into one record.
         let fills_record =
             cx.journal.atomic_step().is_some() && cx.journal.memory() as u64 > cx.limits.wal_bytes / 2;
         bytes <= bytes_max + bytes_max / 4 && !fills_record
@@ -407,7 +407,7 @@ impl Bridge {
         if has_room || self.gaps.get(central, topic).is_some() {
             self.gaps.open(central, topic, change, journal);
         } else if change.is_deletion {
-            // A deletion that waits in a queue still reaches the central broker.
+            // Count the deletion as missed only if it is in no queue: a queued one still reaches the central broker.
             if change.queue.is_none() {
                 self.deletions_missed += 1;
             }

@@ -83,7 +83,8 @@ impl Gap {
     pub(super) fn is_closed_by_unpacking(&self, message: &Message) -> bool {
         match self.last_queued {
             Some(last) => id_digest(message) == Some(last),
-            // The present value is the last one in its queue. But all deletions look alike.
+            // Without a digest, accept the receipt if all changes joined one queue, but not for a deletion: all
+            // look alike.
             None => self.queue().is_some() && !self.is_deletion(),
         }
     }

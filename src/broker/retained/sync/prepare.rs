@@ -77,7 +77,7 @@ impl Bridge {
         let rules = rules.unwrap_or_else(|| self.rules.clone());
         let old_rules = std::mem::replace(&mut self.rules, rules);
         let old_list = std::mem::replace(&mut self.list, list);
-        // A new bridge, which has no row yet, sends all values in its first sweeps anyway.
+        // Open gaps for moved topics, unless the bridge is new and has no row yet: its first sweep sends all values.
         if !self.stored.is_empty() && (old_rules != self.rules || old_list != self.list) {
             self.gaps.expect_strays_everywhere();
             self.open_moved(&old_rules, &old_list, cx);
@@ -95,7 +95,7 @@ impl Bridge {
             let Some(owner) = self.owner(topic, cx) else { return false };
             self.forwards(topic) && self.links[owner].targets().any(|target| target.central == central)
         };
-        // A deletion is kept for any central broker, unless the topic has a value that is forwarded again.
+        // Keep a deletion for any central broker, unless the topic has a value that is forwarded again.
         let has_value = |topic: &str| self.forwards(topic) && cx.values.get(topic).is_some();
         let needless = self.gaps.iter().filter(|(central, topic, gap)| {
             (!gap.is_deletion() || has_value(topic)) && !is_needed(*central, topic)
@@ -137,7 +137,7 @@ impl Bridge {
                     if let Some(before) = before
                         && !new.is_over
                     {
-                        // The new address may be another way to the same broker.
+                        // Copy the pending deletions to the new address, which may be another way to the same broker.
                         self.copy_deletions(before.primary.central, new.primary, cx.journal);
                     }
                     Link::new(new.client_id, Target::new(new.primary))
@@ -154,7 +154,8 @@ impl Bridge {
             self.gaps.remove_central(gone.unpacker(), cx.journal);
         }
         for (link, awaits_unpacker) in awaiting.into_iter().enumerate() {
-            // If the link packs again, the present values follow the old ones through the unpacker.
+            // Stop waiting for the unpacker if the link packs again: the present values then follow the old ones
+            // there.
             if awaits_unpacker { self.await_unpacker(link, cx) } else { self.resend_after_unpacker(link, cx) }
         }
         self.forget_unused_centrals(cx.journal);
@@ -184,12 +185,12 @@ impl Bridge {
                     )
             };
             if moved.is_some_and(|moved| moved.to.is_none()) {
-                // The topic has lost its rule. The gap waits for the rule's return, and covers a deletion in
-                // the meantime.
+                // Open a gap as a deletion for a topic that has lost its rule. It waits for the rule's return,
+                // and covers a deletion in the meantime.
                 let change = Change { is_deletion: true, is_stored: cx.is_stored(topic), queue: None };
                 let has_room = self.has_room_for_gap(cx);
                 for (central, _) in self.gaps.centrals().collect::<Vec<_>>() {
-                    // The queued changes of an excluded topic still leave, in their order.
+                    // Keep the gap's queue: the queued changes of an excluded topic still leave, in their order.
                     let queue = self.gaps.get(central, topic).and_then(|gap| gap.queue());
                     self.open(central, topic, Change { queue, ..change }, has_room, cx.journal);
                 }

@@ -1,4 +1,4 @@
-//! What becomes of the retained values that a central broker sends in answer to a SUBSCRIBE: the *copies* of a
+//! What becomes of the retained values that a central broker sends in response to a SUBSCRIBE: the *copies* of a
 //! *replay*.
 //!
 //! Invariant: a copy never replaces a local value or deletion that the central broker may still lack.
@@ -39,10 +39,10 @@ impl RetainedSync {
         let has_gap = bridge.has_gap(owner, topic);
         let may_lack = has_gap || (local.is_some() && bridge.links[owner].may_lack_without_gap(topic));
         if kind == ReplayKind::InDoubt {
-            // A live message must reach its subscribers.
+            // Publish a message that may be live, but without RETAIN if it could replace a newer local value.
             return Some(if may_lack { message.without_retain() } else { message.clone() });
         }
-        // A value that was published here may have got properties on its way, so they are not compared.
+        // Compare without properties: a value that was published here may have got some on its way.
         let is_equal = local.is_some_and(|local| {
             local.payload() == message.payload() && expire_alike(local.expires(), message.expires())
         });
@@ -51,7 +51,7 @@ impl RetainedSync {
         }
         let is_known = match kind {
             ReplayKind::Copy => is_equal,
-            // The local value is at least as new as any that this gateway has forwarded.
+            // Skip a copy of this gateway's own value if there is a local one, which is at least as new.
             ReplayKind::CopyOfOwn => local.is_some(),
             ReplayKind::CopyOrNews | ReplayKind::InDoubt => false,
         };

@@ -69,7 +69,8 @@ impl RetainedSync {
         match report {
             RetainedReport::LoginStarted { standby } => {
                 bridge.links[link].replay = None;
-                // Without a value there is nothing to lose, and a login costs no write.
+                // Record the login only if some value is synced: otherwise nothing can be lost, and it would cost
+                // a write.
                 if cx.values.iter_after(None).any(|value| bridge.syncs(value.topic())) {
                     bridge.change_target(link, standby, cx.journal, |target| target.start_login(now));
                 }
@@ -81,7 +82,8 @@ impl RetainedSync {
                 let is_metered = bridge.links[link].is_metered;
                 let login = |target: &mut Target| target.login(is_resumed, is_metered, now);
                 if bridge.change_target(link, standby, cx.journal, login) && !is_resumed {
-                    // The next login finds the new session, so a restart would never learn of the loss.
+                    // Write the lost session at once: the next login resumes the new one, so a restart would not
+                    // notice the loss.
                     cx.journal.make_urgent();
                 }
             }
@@ -91,7 +93,7 @@ impl RetainedSync {
             RetainedReport::Sent { message, number } => bridge.on_sent(link, number, &message, cx),
             RetainedReport::Confirmed(numbers) => bridge.on_confirmed(link, &numbers, cx),
             RetainedReport::Rejected(numbers) => bridge.on_rejected(link, &numbers, cx),
-            // Packs of several queues are taken in any order, or never, so none is remembered.
+            // Await no confirmation for a packed value: packs of several queues are accepted in any order, or never.
             RetainedReport::Packed(message) => {
                 let sent = bridge.note_sent(link, &message, cx);
                 bridge.count_as_lost(link, sent, cx);
@@ -135,7 +137,7 @@ impl Bridge {
         let link = &mut self.links[link];
         let target = match standby {
             None => Some(&mut link.primary),
-            // Any other standby gets a sweep anyway.
+            // Change only the standby that was used last: any other one gets a sweep anyway.
             Some(central) => link.standby.as_mut().filter(|target| target.central == central),
         };
         if let Some(target) = target {
@@ -154,7 +156,7 @@ impl Bridge {
             link.standby = standby.map(Target::new);
         }
         if standby.is_some() {
-            // Probes log in at the primary from now on, and their answers may get lost.
+            // Suspect a new session at the primary: health checks log in there now, and their responses may get lost.
             link.primary.suspect_new_session(cx.now.wall);
         }
         let target = link.target_mut();
@@ -170,7 +172,7 @@ impl Bridge {
             schedule: Schedule::default(),
         });
         if self.save(cx.journal) {
-            // A restart must know every central broker that has got values.
+            // Write the state at once: a restart must know every central broker that has got values.
             cx.journal.make_urgent();
         }
         if has_moved {
@@ -205,22 +207,22 @@ impl Bridge {
     fn note_sent(&mut self, link: usize, message: &Message, cx: &mut Context<'_>) -> Option<Sent> {
         let central = self.central(link);
         let topic = message.topic();
-        // The statistics below $SYS/ have the flag, and are no retained values here.
+        // Ignore unsynced topics, and the statistics below $SYS/, which have RETAIN but are no retained values here.
         if !self.syncs(topic) || (is_sys(topic) && cx.values.get(topic).is_none()) {
             return None;
         }
         let mut is_present = is_present_value(cx.values, message);
         if is_present && !message.payload().is_empty() && cx.values.get(topic).is_none() {
-            // The message found no room, so nothing can be resent, and its confirmation proves nothing. Only
-            // the gap tells that it has been deleted since.
+            // Track a message that found no room only if its gap says that it was deleted since. Otherwise
+            // nothing can be resent, and its confirmation proves nothing.
             self.gaps.get(central, topic).filter(|gap| gap.is_deletion())?;
             is_present = false;
         }
         if !is_present {
-            // An older value from the backlog replaces whatever the central broker retains.
+            // Reopen the gap: this older value from the backlog replaces whatever the central broker retains.
             self.reopen(central, topic, cx);
         } else if self.links[link].packs() {
-            // The unpacker also acknowledges a duplicate that it drops, which proves nothing.
+            // Check that unpacking closes the gap: the unpacker also acknowledges a duplicate that it drops.
             let gap = self.gaps.get(central, topic)?;
             if !gap.is_closed_by_unpacking(message) {
                 return None;
@@ -261,11 +263,11 @@ impl Bridge {
         self.note_late_arrival(link, &sent.topic, cx);
         let central = self.central(link);
         match (self.gaps.get(central, &sent.topic).map(|gap| gap.in_flight), sent.serial) {
-            // Another link has closed the gap at the same broker, and this message may have come later.
+            // Reopen the gap that another link has closed at the same broker: this message may have arrived later.
             (None, Some(_)) => return self.reopen(central, &sent.topic, cx),
             (None, None) => {}
             (Some(Some(last)), Some(serial)) if last == serial => {}
-            // The message was outdated, or the topic has changed or been sent again since.
+            // Leave the gap open: the message was outdated, or the topic has changed or been sent again since.
             (Some(_), _) => return,
         }
         if let Some(sweep) = &mut self.links[link].target_mut().sweep {
@@ -298,7 +300,7 @@ impl Bridge {
     /// Ends the link's connection, and counts its unconfirmed messages as lost.
     pub(super) fn on_down(&mut self, link: usize, cx: &mut Context<'_>) {
         let Some(ended) = self.links[link].connection.take() else { return };
-        // The session may bring the rest of the replay on the next connection.
+        // Count the values confirmed during a replay as lost: the next connection may bring the rest of that replay.
         for (topic, serial) in ended.confirmed_in_replay {
             self.count_as_lost(link, Some(Sent { topic, serial: Some(serial) }), cx);
         }

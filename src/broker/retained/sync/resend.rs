@@ -4,7 +4,7 @@
 //! gets its chance to close by itself, subscribers at the central broker see the present value last, and new
 //! messages are never held up for long.
 //!
-//! A budget can hold the queue of low priority for weeks. So only the values that join that queue wait for
+//! A budget can pause the queue of low priority for weeks. So only the values that join that queue wait for
 //! it, in a [`LowSchedule`].
 //!
 //! The order of calls: `start_round`; for each bridge `maintain`; for each of its links `start_slice`, then
@@ -227,13 +227,13 @@ impl RetainedSync {
         }
         let connection = link.connection.as_ref()?;
         if cx.queues.sessions.of_conn(connection.conn).is_none() {
-            // The link has disconnected from the local broker without reporting it.
+            // Mark the link as down: it has disconnected from the local broker without reporting it.
             bridge.on_down(at.link, cx);
         } else if connection.schedule.retry_at.is_some_and(|at| at <= now.mono) {
-            // The values that were queued too often in vain get another try.
+            // Schedule all gaps anew, so that the values that were queued too often in vain get another try.
             bridge.schedule_all(at.link, cx);
         } else if store_is_full || !connection.schedule.tails.iter().all(|tail| tail.is_reached(cx.queues)) {
-            // The backlog of an outage goes first: it may bring the current values by itself.
+            // Wait while the store is full or an older backlog leaves, which may bring the current values by itself.
             bridge.wake_at(now.mono.plus_millis(SLICE_PAUSE_MILLIS));
         } else {
             let is_low_due = connection.schedule.low.tails.iter().all(|tail| tail.is_reached(cx.queues));
@@ -253,7 +253,7 @@ impl RetainedSync {
     /// limited size. `None`: the portion is full, or nothing more is due.
     pub(crate) fn next_value(&mut self, slice: &mut Slice, cx: &mut Context<'_>) -> Option<Message> {
         let bridge = &mut self.bridges[slice.at.bridge];
-        // First the gaps: single topics whose value may differ at the central broker. They come in two
+        // First resend the gaps: single topics whose value may differ at the central broker. They come in two
         // stages, the second for those that were postponed for their low priority.
         while slice.is_at_gaps() {
             if !slice.is_full()
@@ -263,7 +263,7 @@ impl RetainedSync {
             }
             slice.end_stage();
         }
-        // Then the sweep: the pass over all values, for a central broker that may lack any of them.
+        // Then continue the sweep: the pass over all values, for a central broker that may lack any of them.
         if slice.stage == Stage::Sweep { bridge.next_of_sweep(slice, cx) } else { None }
     }
 
@@ -287,8 +287,8 @@ impl RetainedSync {
         if slice.is_at_gaps() {
             bridge.schedule_resend(link, central, topic, cx.now.mono);
         } else {
-            // The pass over all values moves on, so the topic is tracked singly: the message may still be
-            // purged, or go to a standby.
+            // Open a gap for the topic before the sweep moves on: the queued message may still be purged, or go
+            // to a standby.
             bridge.reopen(central, topic, cx);
             bridge.links[link].advance_sweep(topic);
         }
@@ -308,8 +308,8 @@ impl RetainedSync {
         let central = bridge.central(link);
         slice.messages += 1;
         if slice.stage == Stage::Sweep {
-            // The pass over all values (the sweep) moves on, and the topic is tracked singly, as a gap. Too
-            // many gaps would start the sweep again.
+            // End the sweep's slice if gaps use half of their memory: each postponed topic becomes a gap, and too
+            // many would restart the sweep.
             if bridge.gaps.bytes() > bridge.gap_bytes_max / 2 {
                 return slice.end_stage();
             }
@@ -335,7 +335,7 @@ impl RetainedSync {
         let is_sweeping = link.target().sweep.is_some();
         let Some(schedule) = link.connection.as_mut().map(|open| &mut open.schedule) else { return };
         if schedule.due.is_empty() {
-            // The original messages of recently changed topics get time to arrive first.
+            // Make the recently changed topics due after a grace time, in which their original messages can arrive.
             schedule.due = std::mem::take(&mut schedule.recent);
             schedule.due_at = now.plus_millis(GRACE_MILLIS + link.pack_within_millis.unwrap_or(0));
         }
@@ -344,7 +344,7 @@ impl RetainedSync {
         let next = Mono::earliest([is_sweeping.then_some(soon), due]);
         let (tails, low_tails) = Tail::by_priority(&slice.link, cx.queues);
         schedule.tails = if next.is_some() { tails } else { Vec::new() };
-        // Values of low priority wait separately, because a budget can stop their queue for weeks.
+        // Schedule values of low priority separately, because a data budget can stop their queue for weeks.
         let low = &mut schedule.low;
         if slice.is_low_due || low.due.is_empty() {
             low.due.append(&mut low.recent);
@@ -404,7 +404,7 @@ impl Bridge {
                 _ if schedule.due_at <= now.mono => schedule.due.first()?.clone(),
                 _ => return None,
             };
-            // A value that came from the central broker is not sent back.
+            // Ignore the gap of a value that came from the central broker, so that it is not sent back.
             let gap = if self.inbound.contains(&*topic) { None } else { self.gaps.get(central, &topic) };
             let deletion = || gap.filter(|gap| gap.is_deletion()).map(|_| deletion_of(&topic, now.wall));
             let Some((gap, value)) = gap.zip(cx.values.get(&topic).cloned().or_else(deletion)) else {
@@ -412,13 +412,14 @@ impl Bridge {
                 continue;
             };
             if gap.in_flight.is_none() && gap.resends >= RESENDS_MAX {
-                // Each copy has left the queue without being sent. More of them would only repeat that.
+                // Stop resending until the retry: each copy has left the queue without being sent, and more would
+                // too.
                 schedule.remove(&topic);
                 schedule.retry_at.get_or_insert(now.mono.plus_millis(RETRY_MILLIS));
             } else if gap.in_flight.is_none() && !value.is_expired(cx.calendar, now.wall) {
                 return Some(value);
             } else {
-                // The value awaits its confirmation, or has expired and will become a deletion.
+                // Try again later: the value awaits its confirmation, or has expired and will become a deletion.
                 self.schedule_resend(link, central, &topic, now.mono);
             }
         }
@@ -442,7 +443,7 @@ impl Bridge {
             };
             slice.scanned += 1;
             let topic = value.topic();
-            // A topic with a gap, a recorded difference, is resent by its own schedule.
+            // Skip the values that need no sweep, such as those with a gap, which have their own resend schedule.
             let is_needed = self.syncs(topic)
                 && self.gaps.get(central, topic).is_none()
                 && !sweep.is_confirmed(topic)

@@ -129,7 +129,7 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
         let link = Link::new(take_text(input)?, take_target(input)?);
         Some(Link { standby: take_list(input, take_target)?.pop(), ..link })
     })?;
-    // A stored row may end here, or after the next part.
+    // Read the remaining fields as optional: an older row may end here, or after the next part.
     for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {
         target.sweep_due = take_list(input, take_varint).and_then(|mut at| at.pop()).map(Wall);
     }

@@ -1,6 +1,6 @@
 //! Finds the topics whose retained values a change of a bridge's rules sends elsewhere.
 //!
-//! The event thread asks this for each retained value, so the answer must not cost more with more rules. The
+//! The event thread asks this for each retained value, so a lookup must not cost more with more rules. The
 //! rules are kept in trees for that, and are compared only for a topic that a changed rule matches.
 
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //!
 //! 1. The gateway's link sends a *last* pack, until it has a receipt. The gateway records its deletions
 //!    meanwhile, as gaps of the unpacker.
-//! 2. The unpacker answers when it has sent all that it has of these topics, and will resend none
+//! 2. The unpacker sends that receipt when it has sent all that it has of these topics, and will resend none
 //!    ([`Handover`]).
 //! 3. The gateway sends all values and those deletions again.
 
@@ -25,7 +25,7 @@ pub(crate) struct Handover {
     tails: Option<Vec<Tail>>,
 }
 
-// On the unpacker.
+// The methods that run on the unpacker.
 impl RetainedSync {
     /// Makes an unpacker stop resending the retained values below `parent`, whose gateway has stopped
     /// packing, once the central broker has confirmed them. Returns whether that is done, and the link of the
@@ -47,19 +47,19 @@ impl RetainedSync {
             let topics = values.map(|value| value.topic()).take_while(|topic| topic.starts_with(parent));
             for topic in topics {
                 if bridge.syncs(topic) {
-                    // A value that counts as received from the central broker is never resent.
+                    // Mark the value as received from the central broker, so that it is never resent.
                     bridge.set_inbound(topic, true, cx);
                     cx.journal.split_point();
                 }
             }
-            // A copy of a confirmed value may still be queued.
+            // Record the ends of the link's queues, since a copy of a confirmed value may still be queued.
             handover.tails = Some(Tail::all_of(&bridge.links[at.link].client_id, cx.queues));
         }
         handover.tails.iter().flatten().all(|tail| tail.is_reached(cx.queues))
     }
 }
 
-// On the gateway.
+// The methods that run on the gateway.
 impl RetainedSync {
     /// Whether a link of the bridge `name` has stopped packing, and still waits for its unpacker to confirm
     /// that it will publish no more old retained values.
@@ -117,7 +117,7 @@ impl Bridge {
                 self.reopen_overtaken(link, topic, cx);
             }
         };
-        // Deletions first: if the memory for single topics runs out, all values are resent instead, but
+        // Reopen the deletions first: if the memory for gaps runs out, all values are resent instead, but
         // deletions would be missed.
         for topic in &deleted {
             reopen(topic, cx);

@@ -104,7 +104,7 @@ impl RetainedSync {
     ) -> Option<Deferral> {
         let waits =
             session.has_waiting_deliveries() || retain && !journal.is_durable(self.write_ahead.leaves_at);
-        // A transaction's messages wait for their commit anyway.
+        // Defer nothing within a transaction, whose messages wait for its commit anyway.
         if !waits || self.link_of(session).is_none() || journal.atomic_step().is_some() {
             return None;
         }
@@ -148,7 +148,7 @@ impl RetainedSync {
             return;
         }
         for bridge in &mut self.bridges {
-            // Each topic is tracked singly, because a value that expires meanwhile needs its deletion sent.
+            // Open a gap for each topic instead of a sweep: a value that expires meanwhile needs its deletion sent.
             cx.for_each_topic(|topic, cx| {
                 if let Some(owner) = bridge.owner(topic, cx) {
                     bridge.reopen_overtaken(owner, topic, cx);

@@ -146,7 +146,7 @@ impl RetainedTable {
         if self.len() >= self.messages_max {
             return SetOutcome::Rejected(RetainedLimit::Messages);
         }
-        // After damage two rows may hold one topic.
+        // Remove an earlier value first: after damage, two rows may have the same topic.
         let replaced = self.remove(message.topic()).is_some();
         self.bytes += Self::cost(&message);
         self.restored_bytes = restored;
@@ -206,7 +206,7 @@ impl RetainedTable {
         if adds_topic && topics > self.messages_max as u64 {
             return Err(RetainedLimit::Messages);
         }
-        // A table that has grown beyond its limit would take no reserved topic.
+        // Allow no growth beyond the byte limit while topics are reserved, which would then find no room.
         let growth_max = if adds_topic || self.reserved.topics > 0 { 0 } else { self.growth_bytes_max };
         if self.counted_bytes().saturating_add_signed(growth.bytes)
             > self.bytes_max.saturating_add(growth_max)
@@ -440,7 +440,7 @@ fn scan_step(filter: &str, key: &[u8]) -> ScanStep {
             return ScanStep::Match;
         }
         if at > key.len() {
-            // Too short: what can match lies below it.
+            // The key has fewer levels than the filter, so continue with the topics below it.
             return if level == "+" {
                 ScanStep::Next
             } else {

@@ -22,7 +22,7 @@ fn found(mut own: Vec<Ipv4Addr>, routes: &str) -> Vec<Ipv4Addr> {
         routes.iter().filter(net).any(|route| Some(route.device) == way_out)
     };
     if own.iter().any(is_beside) {
-        // The other addresses belong to containers and tunnels.
+        // Keep only addresses on the default route's interface: the others belong to containers and tunnels.
         own.retain(is_beside);
     }
     own.truncate(ADDRESSES_MAX);

@@ -139,7 +139,7 @@ fn told(opened: &Opened, place: &UiAddress<'_>, own: &[Ipv4Addr], host: &str) ->
             for address in &there {
                 text += &format!("  {}\n", url(address));
             }
-            // The code is almost a screen high, so it goes first and the addresses stay in view.
+            // Put the QR code first: it is almost a screen high, and the addresses must stay in view.
             text = format!("{}{text}\n", qr_code(&url(first)));
             if place.scheme == "https" {
                 text += &text::wrapped(

@@ -28,7 +28,7 @@ impl CommonArgs {
             Some(file) => File::open(file).with_context(|| file.display().to_string())?,
             None => File::from(stdin().as_fd().try_clone_to_owned().context("standard input")?),
         };
-        // A pipe or a terminal may never end, and the lines that are read from it are gone.
+        // Count the remaining lines only in a regular file: a pipe may never end, and reading consumes it.
         let can_count_rest = input.metadata().is_ok_and(|metadata| metadata.is_file());
         let mut lines = BufReader::new(input);
 
@@ -68,7 +68,7 @@ struct Import {
     done: u64,
     /// The messages that were read from the input.
     read: u64,
-    /// Whether the gateway has refused a message, as at a full queue.
+    /// Whether the gateway has rejected a message, as at a full queue.
     is_refused: bool,
 }
 
@@ -121,7 +121,7 @@ impl Import {
             );
         };
         let answer: Value = serde_json::from_str(body).unwrap_or_default();
-        // The gateway numbers the lines of one request.
+        // Map the gateway's line number, which counts within one request, to the pending line of the file.
         let line = answer["line"].as_u64().and_then(|line| self.pending.get(line.checked_sub(1)? as usize));
         match (line, answer["detail"].as_str()) {
             (Some((number, _)), Some(detail)) => self.bad_line(*number, detail),

@@ -17,7 +17,7 @@ use crate::remote::via_upstream::AdminClient;
 
 /// The most queues that a local gateway is asked for.
 const LOCAL_QUEUES_MAX: usize = 1000;
-/// The most queues that a remote gateway is asked for: its answer has at most 64 KiB.
+/// The most queues that a remote gateway is asked for: its response has at most 64 KiB.
 const REMOTE_QUEUES_MAX: usize = 100;
 
 /// The longest queues of a gateway.
@@ -47,7 +47,7 @@ fn fetch(admin: &AdminClient, most: usize, condition: &str) -> anyhow::Result<Qu
     let limit = limit.min(most);
     match admin.get(&format!("/api/v1/queues?merged=true&sort=messages&limit={limit}{condition}")) {
         Ok(body) => decode(&body),
-        // Very long names can make a remote answer too large.
+        // Fall back to the overview's queues if the remote response is too large, as with very long names.
         Err(ClientError::Refused { code: 413, .. }) => {
             let overview: Overview = decode(&admin.get("/api/v1/overview?history=0")?)?;
             Ok(QueueList { queues: overview.queues, total: overview.queues_total, empty: None })
@@ -200,7 +200,7 @@ pub(crate) fn details(queue: &QueueView) -> String {
         out += &format!("  consumer   and {} more\n", grouped(queue.holders_omitted));
     }
 
-    // The ledger of a bridge has the other outcomes, which its queues cannot know.
+    // Stop after the expired count for a bridge: its other outcomes are in its ledger, not in its queues.
     if queue.queue_kind() == QueueKind::Bridge {
         if activity.expired > 0 {
             out += &format!("  expired    {} since the gateway started\n", grouped(activity.expired));

@@ -16,7 +16,7 @@ use super::list::{self, QueueList};
 use crate::remote::decode;
 use crate::remote::via_upstream::AdminClient;
 
-/// The most queues for `memory` topics that are asked for. A remote answer has room for them.
+/// The most queues for `memory` topics that are asked for. A remote response has room for them.
 const MEMORY_QUEUES_MAX: usize = 100;
 /// What stands before the name of a row to name its queue for `memory` topics.
 const MEMORY_PREFIX: &str = "$client/$memory/";
@@ -31,7 +31,7 @@ impl CommonArgs {
 
         let admin = self.reach()?;
         let mut views = list::longest(&admin, usize::MAX)?.queues;
-        // Many sessions with a backlog can push a bridge out of that list.
+        // Fetch by name each bridge that is missing from the longest queues, as behind many sessions' backlogs.
         for bridge in rows.iter().filter(|row| row.of_bridge().is_some()).map(owner) {
             if views.iter().all(|view| view.name != bridge) {
                 views.extend(list::called(&admin, bridge)?);
@@ -88,7 +88,7 @@ fn memory_queues(admin: &AdminClient) -> anyhow::Result<Vec<QueueView>> {
 /// Divides the figures of `whole` among the `rows` of its priorities. `in_memory` has their queues for `memory`
 /// topics.
 fn divide(whole: &QueueView, rows: &mut [&mut QueueLine], in_memory: &[QueueView]) {
-    // A remote list that was too large has given way to the overview's, which is not merged.
+    // Leave the rows unchanged without merged figures, as when a remote list fell back to the overview's.
     let Some(activity) = whole.activity else { return };
 
     let mut messages = whole.messages;
@@ -107,7 +107,7 @@ fn divide(whole: &QueueView, rows: &mut [&mut QueueLine], in_memory: &[QueueView
         normal.bytes = bytes;
     }
 
-    // A bridge counts these only as a sum. It sends the higher priorities first.
+    // Spread the bridge's total in flight over its priorities, the highest first, as it sends them.
     let mut in_flight = activity.in_flight;
     for wanted in Priority::ALL {
         if let Some(row) = rows.iter_mut().find(|row| priority(row) == wanted) {

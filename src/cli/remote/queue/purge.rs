@@ -28,7 +28,7 @@ impl CommonArgs {
 
         let lines = self.lines_to_purge(queue)?;
         let count = self.count(queue, filter)?;
-        // If their file came back before the answer, messages would go that were not counted.
+        // Do not purge while a backlog file is unreadable: if it came back, uncounted messages would be deleted.
         if let Some(missing) = &count.missing {
             bail!("nothing was deleted, since {missing}");
         }

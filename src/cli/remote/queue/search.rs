@@ -137,7 +137,7 @@ impl CommonArgs {
             let at_least = if has_more { "At least " } else { "" };
             show::peeked(&seen, &format!("{at_least}{matches} among {total}.\n"), self.payloads())?;
         } else {
-            // Programs get the number of all matches, whatever it costs.
+            // For a pipe or JSON, count all matches, even if that needs a scan of the whole queue.
             let matches = if has_more { self.count(queue, filter)?.matches.max(found) } else { found };
             self.print(&QueueResponse::Messages(seen, matches))?;
         }
@@ -151,7 +151,7 @@ impl CommonArgs {
         }
     }
 
-    /// Moves or removes the messages that `path` selects. If the gateway refuses to go on, as at a full target,
+    /// Moves or removes the messages that `path` selects. If the gateway rejects a request, as at a full target,
     /// `remaining` may tell how many of them are left.
     pub(super) fn work_on(
         &self,

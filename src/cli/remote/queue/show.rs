@@ -61,7 +61,7 @@ pub(super) fn peeked(shown: &[Peeked], verdict: &str, payloads: Payloads) -> any
 pub(super) fn queues(lines: &[QueueLine], columns: usize) -> String {
     let row = |line: &QueueLine| {
         let name = match line.of_bridge() {
-            // The name of the bridge alone would stand for all its queues.
+            // Append `:normal` for the normal priority: the bridge's name alone would select all its queues.
             Some(link) if !link.contains(':') => format!("{link}:normal"),
             Some(with_priority) => with_priority.to_owned(),
             None => line.name.clone(),

@@ -1,5 +1,5 @@
 //! The figures of the bridges. The details of each are its ledger: what it has accepted is the sum of the
-//! terms below it.
+//! figures below it.
 
 use tidegate_admin::Overview;
 use tidegate_admin::report::overview::{BridgeView, LinkActivity, LinkView};
@@ -90,7 +90,7 @@ fn state(link: &LinkView, now: u64) -> String {
     let mut line = format!("{}: {} for {}", short_name(&link.name), link.state_word(), span(millis / 1000));
     match &link.interface {
         Some(interface) if link.unmetered => line += &format!(" over {} (unmetered)", short_name(interface)),
-        // A central broker on this machine has no uplink to name.
+        // Name the network interface, except loopback: a central broker on this machine has no uplink.
         Some(interface) if interface != "lo" => line += &format!(" over {}", short_name(interface)),
         _ => {}
     }

@@ -68,7 +68,7 @@ pub(super) fn short_name(name: &str) -> String {
     cut_middle(&plain(name, 400), NAME_COLUMNS_MAX)
 }
 
-/// `3 apples, 1 pear`, of the terms that are not 0.
+/// `3 apples, 1 pear`, of the counts that are not 0.
 pub(super) fn terms<const N: usize>(terms: [(u64, &str); N]) -> String {
     let present = terms.into_iter().filter(|(count, _)| *count > 0);
     present.map(|(count, words)| format!("{} {words}", grouped(count))).collect::<Vec<_>>().join(", ")
@@ -182,7 +182,7 @@ fn queue_line(queue: &QueueView, all: &[QueueView]) -> String {
         grouped(queue.messages),
         in_brackets(&terms([(in_flight, "of them in flight")])),
     );
-    // Dead letters wait for an operator, so it is no news that they have no consumer.
+    // Omit "no consumer" for a dead-letter queue, where that is normal: its messages wait for an operator.
     let is_unread_dead = queue.queue_kind() == QueueKind::DeadLetters && queue.consumers == 0;
     if !is_unread_dead && let Some(consumers) = consumers_in_words(queue) {
         line += &format!(", {consumers}");

@@ -80,7 +80,7 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
     Ok(code)
 }
 
-/// Prints the gateway's answer in the form that `args` ask for.
+/// Prints the gateway's response in the form that `args` ask for.
 fn print(
     args: &StatusArgs,
     body: &str,

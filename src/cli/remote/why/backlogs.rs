@@ -29,13 +29,13 @@ pub(super) fn describe(wanted: &str, reach: &AdminClient, advice: &Advice) -> an
         let sentences = [delays(queue), awaiting_subscribe(queue)].into_iter().flatten();
         sentences.map(|sentence| wrapped(&format!("In the queue of {}, {sentence}", shown(queue.label())), 0))
     });
-    // That spares a metered uplink the overview.
+    // Return early if only sessions match, to save a metered uplink the request for the overview.
     if !queues.is_empty() && queues.iter().all(is_session) {
         return Ok(delays_of_session.collect());
     }
     let overview: Overview = decode(&reach.get("/api/v1/overview?history=0")?)?;
 
-    // The queue of one central broker, or of one priority, stands for its bridge.
+    // Reduce the queue name of one central broker, or of one priority, to the name of its link.
     let link = BridgeQueues::parse(wanted).map_or(wanted, |queues| queues.link);
     let is_called = |bridge: &&BridgeView| {
         let links = overview.links_of(bridge).map(|link| &link.name);
@@ -119,7 +119,7 @@ fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
     format!("{}  All figures:  {show}\n{}", wrapped(&sentences.join(" "), 0), problems(about_it, advice))
 }
 
-/// `Of these, worker-1 holds 10, worker-2 holds 1.`, or only the names if none holds a message.
+/// `Of these, worker-1 holds 10, worker-2 holds 1.`, or only the names if none has a message in flight.
 fn holders(queue: &QueueView) -> Option<String> {
     let named = || queue.holders.iter().take(HOLDERS_NAMED_MAX);
     let name =

@@ -31,7 +31,7 @@ pub(super) fn describe(name: &str, known: &ClientDetails, now: u64) -> Option<St
     out += &rows("publishes", known.topics.iter().map(|sent| published(sent, now)));
     out += &rows("subscribes", known.subscriptions.iter().map(subscription));
     out += &rows("transaction", known.transactions.iter().map(transaction));
-    // Without a login it is not known which rules apply.
+    // Show the ACL only for a client that has logged in: otherwise it is not known which rules apply.
     if is_client(known) {
         out += &rules(known);
     }
@@ -66,7 +66,7 @@ fn connected(name: &str, client: &Client, known: &ClientDetails, now: u64) -> St
     let version = client.protocol_version.as_ref().map(|version| format!(" {version}")).unwrap_or_default();
     let tls = if client.tls == Some(true) { " with TLS" } else { "" };
 
-    // The gateway notes the time of the last packet only to the second.
+    // Take the latest publish or connect time, since the time of the last packet is exact only to the second.
     let exact = known.topics.iter().map(|sent| sent.last).chain(client.connected_since).max();
     let silence = client.last_ms.map(|millis| millis.min(now.saturating_sub(exact.unwrap_or(0))));
     let heard = silence.map(|millis| format!(" Its last packet came {} ago.", duration(millis)));
@@ -112,7 +112,7 @@ fn as_user(user: Option<&str>) -> String {
     user.map_or_else(String::new, |user| format!(" as user {}", shown(user)))
 }
 
-/// What is queued for the client, and what it holds. A worker holds jobs that are in no queue of its own.
+/// What is queued for the client, and what it has in flight, which may include jobs from other queues.
 fn backlog(client: &Client) -> String {
     let mut sentences = Vec::new();
     if client.queued() > 0 {

@@ -111,7 +111,7 @@ fn all_rejections(mut refused: Vec<Refused>, advice: &Advice, now: u64) -> (Stri
         return ("No client has been rejected since the gateway started.\n".to_owned(), String::new());
     }
     if Screen::stdout().is_some() {
-        // The end of the list stays in view.
+        // On a terminal, list the most recent rejection last, since the end of the list stays in view.
         refused.reverse();
     }
 
@@ -120,7 +120,7 @@ fn all_rejections(mut refused: Vec<Refused>, advice: &Advice, now: u64) -> (Stri
     (entries(&refused, advice, now), format!("{count}, the most recent last. For one client: {more}\n"))
 }
 
-/// All that is known under `name`. `known` is the gateway's answer about clients.
+/// All that is known under `name`. `known` is the gateway's response about clients.
 fn explain(
     name: &str,
     mut known: ClientDetails,
@@ -174,7 +174,7 @@ fn is_same_entry(one: &Refused, other: &Refused) -> bool {
     one.cause == other.cause && one.client == other.client && one.address == other.address
 }
 
-/// What the gateway's answer about the client `name` says, without asking for more.
+/// What the gateway's response about the client `name` says, without asking for more.
 pub(crate) fn about(name: &str, known: &ClientDetails, advice: &Advice, now: u64) -> String {
     let paragraphs = about_clients(name, known, Vec::new(), advice, now);
     if paragraphs.is_empty() {
@@ -233,7 +233,7 @@ fn after_remedies(refused: &[Refused], advice: &Advice) -> Option<String> {
     has_remedy.then(|| wrapped(&sentence, 0))
 }
 
-/// The answer if nothing is known under `name`. It denies only what the gateway has looked for.
+/// The text if nothing is known under `name`. It denies only what the gateway has looked for.
 fn unknown(name: &str, known: &ClientDetails) -> String {
     let finding = match known.is_user {
         Some(_) => "is unknown: it is no recent client's ID or address, and no user, bridge or queue.",

@@ -16,7 +16,7 @@ use tidegate_settings::{Loaded, SettingsError};
 use crate::remote::grant::{GrantArgs, grant};
 use crate::{SettingsArgs, say};
 
-/// Longest topic that is repeated in the answer, in bytes.
+/// Longest topic that is repeated in the output, in bytes.
 const TOPIC_BYTES_MAX: usize = 256;
 
 /// Commands about bridges.
@@ -118,7 +118,7 @@ fn sentence(destination: &Destination) -> String {
 /// One sentence for each bridge with `keep_alive = "auto"`, for `tidegate check`.
 pub fn late_wills(links: &[LinkConfig]) -> Vec<String> {
     let sentence = |link: &LinkConfig| {
-        // [MQTT-3.1.2-22]: one and a half times the keep-alive.
+        // The central broker publishes the will after one and a half times the keep-alive [MQTT-3.1.2-22].
         let bridge = link.bridge();
         let minutes = (u64::from(link.keep_alive_secs) * 3).div_ceil(120);
         format!(

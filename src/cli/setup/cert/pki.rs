@@ -68,7 +68,7 @@ impl Ca {
     pub(super) fn sign_server(&self, names: &[String], key: &KeyPair) -> anyhow::Result<String> {
         let all = with_local_names(names);
         let mut params = CertificateParams::new(all.clone())?;
-        // mbedTLS before 3.5 and BearSSL compare an address with the DNS names only.
+        // Also list each IP address as a DNS name: mbedTLS before 3.5 and BearSSL compare only those.
         for address in all.iter().filter(|name| name.parse::<IpAddr>().is_ok()) {
             params.subject_alt_names.push(SanType::DnsName(address.clone().try_into()?));
         }
@@ -108,12 +108,12 @@ impl Ca {
         purpose: ExtendedKeyUsagePurpose,
         key: &KeyPair,
     ) -> anyhow::Result<String> {
-        // rcgen derives its default serial number from the key, and a key may be signed twice.
+        // Use a random serial number: rcgen derives its default from the key, and a key may be signed twice.
         params.serial_number = Some(random::<SERIAL_BYTES>()?.to_vec().into());
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![purpose];
-        // Python's strict verification demands it.
+        // Add the Authority Key Identifier extension, which Python's strict verification demands.
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(key, &Issuer::from_params(&ca_params(&self.key), &self.key))?.pem())
     }

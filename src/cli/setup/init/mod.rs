@@ -1,12 +1,12 @@
 //! `tidegate init`: asks questions, writes a configuration, and sends a message through its bridge.
 //!
 //! All files are written to a draft folder and loaded there as the broker would load them. Only then are they
-//! moved into place, so a missing answer, a mistake or a full disk changes nothing.
+//! moved into place, so a missing reply, a mistake or a full disk changes nothing.
 //!
 //! | module | owns |
 //! |---|---|
 //! | `prompt` | one question, on a terminal or from a script |
-//! | `questions` | which ones are asked, and the checks of their answers |
+//! | `questions` | which ones are asked, and the checks of their replies |
 //! | `files` | the content of the files |
 //! | `unpacker` | what the datacenter's side has in place of devices |
 //! | `draft` | writing all files or none |
@@ -113,7 +113,7 @@ pub fn init(args: &InitArgs) -> anyhow::Result<ExitCode> {
     let import = import.transpose()?;
     let config = import.as_ref().map_or("", |import| &import.config);
     let known: DocumentMut = config.parse().context("the imported configuration")?;
-    // Checked before the questions, so that they are not answered in vain.
+    // Check for existing files before the questions, so that the user does not reply in vain.
     let imported = import.iter().flat_map(|import| &import.files).map(|file| &*file.name);
     refuse_existing(&folder, imported.chain([CONFIG_NAME, PASSWORDS, SECRET]), args.force)?;
     let prompt = Prompt { yes: args.yes };

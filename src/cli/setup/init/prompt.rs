@@ -1,4 +1,4 @@
-//! The prompts of `tidegate init`. On a terminal an invalid answer is asked for again; a flag or a script
+//! The prompts of `tidegate init`. On a terminal an invalid reply is asked for again; a flag or a script
 //! gets one try.
 
 use std::io::{self, BufRead, IsTerminal, Read};
@@ -11,23 +11,23 @@ use anyhow::{Context, bail};
 use crate::setup::passwd;
 use crate::text::{COLUMNS, wrapped};
 
-/// Longest answer in bytes.
+/// Longest reply in bytes.
 const ANSWER_BYTES_MAX: u64 = 4096;
-/// Columns that a question leaves free for a short answer.
+/// Columns that a question leaves free for a short reply.
 const ANSWER_COLUMNS: usize = 5;
 /// Times that a question is asked.
 const TRIES_MAX: usize = 5;
 /// How long a pipe that stays open is watched for a line too many.
 const SURPLUS_WAIT: Duration = Duration::from_millis(500);
 
-/// Asks on the terminal, or reads the answers of a script.
+/// Asks on the terminal, or reads the replies of a script.
 pub struct Prompt {
-    /// Set by `--yes`: no question is asked, and each answer is its default.
+    /// Set by `--yes`: no question is asked, and each reply is its default.
     pub yes: bool,
 }
 
 impl Prompt {
-    /// Whether a person answers on a terminal. Only then may the questions depend on what happens.
+    /// Whether a person replies on a terminal. Only then may the questions depend on what happens.
     pub(crate) fn is_interactive(&self) -> bool {
         !self.yes && io::stdin().is_terminal()
     }
@@ -39,7 +39,7 @@ impl Prompt {
         Ok(yes_or_no(&answer) == Some(true))
     }
 
-    /// Returns `given`, the value of `flag`, or else asks `question`. The answer is trimmed and must pass
+    /// Returns `given`, the value of `flag`, or else asks `question`. The reply is trimmed and must pass
     /// `check`; an empty reply to the question means `default`.
     pub fn text(
         &self,
@@ -113,7 +113,7 @@ impl Prompt {
         bail!("no password came; nothing was written")
     }
 
-    /// Whether a script has further answers on standard input.
+    /// Whether a script has further replies on standard input.
     pub fn has_piped_answers(&self) -> anyhow::Result<bool> {
         if self.yes || io::stdin().is_terminal() {
             return Ok(false);
@@ -133,7 +133,7 @@ impl Prompt {
         if io::stdin().is_terminal() {
             return Ok(());
         }
-        // The script may keep the pipe open, so the read may never end.
+        // Read the next line on another thread, with a timeout: the script may keep the pipe open forever.
         let (sender, receiver) = mpsc::sync_channel(1);
         thread::spawn(move || sender.send(next_line()));
         let Ok(Ok(Some(surplus))) = receiver.recv_timeout(SURPLUS_WAIT) else { return Ok(()) };
@@ -148,7 +148,7 @@ impl Prompt {
     }
 }
 
-/// Parses "y", "yes", "n" or "no" in any case. `None` for any other answer.
+/// Parses "y", "yes", "n" or "no" in any case. `None` for any other reply.
 pub(crate) fn yes_or_no(answer: &str) -> Option<bool> {
     match answer.to_ascii_lowercase().as_str() {
         "y" | "yes" => Some(true),
@@ -157,13 +157,13 @@ pub(crate) fn yes_or_no(answer: &str) -> Option<bool> {
     }
 }
 
-/// Whether the answer is "none", in any case.
+/// Whether the reply is "none", in any case.
 pub fn is_none(answer: &str) -> bool {
     answer.eq_ignore_ascii_case("none")
 }
 
-/// Why a piped answer is refused. A script whose lines have slipped gives a password to another question, so
-/// only a constant reason is shown: any other could quote a part of the answer.
+/// Why a piped reply is rejected. A script whose lines have slipped gives a password to another question, so only
+/// a constant reason is shown: any other could quote a part of the reply.
 fn without_answer(error: &anyhow::Error, flag: &str) -> String {
     match error.downcast_ref::<&'static str>() {
         Some(reason) => (*reason).to_owned(),

@@ -1,4 +1,4 @@
-//! The questions of `tidegate init`, and the checks of their answers.
+//! The questions of `tidegate init`, and the checks of their replies.
 //!
 //! Scripts pipe in name, listener, user, password, central broker, user and password, in this order. So all
 //! other questions are asked only on a terminal. With `--devices`, each device's password is a line.
@@ -94,12 +94,12 @@ pub fn ask(args: &InitArgs, prompt: &Prompt, known: &DocumentMut) -> anyhow::Res
     let mut answers = Answers::default();
     let needs_bridge = known.get("bridge").is_none();
     if needs_bridge {
-        // Checked before the questions, so that they are not answered in vain.
+        // Validate `--upstream` before the questions, so that the user does not reply in vain.
         if let Some(url) = &args.upstream {
             check_is_mqtt(url.trim()).map_err(|error| anyhow!("--upstream: {error}; nothing was written"))?;
         }
         let host = Environment::of_this_process().host_name.unwrap_or_default();
-        // A host name that many machines have, such as an image's default, is not offered.
+        // Offer the host name as the default only if it is valid, and not a common one such as an image's.
         let own = if check_gateway_name("%h").is_ok() { host.as_str() } else { "" };
         let given = prompt.own_text(
             "1. Name of this gateway",
@@ -108,7 +108,7 @@ pub fn ask(args: &InitArgs, prompt: &Prompt, known: &DocumentMut) -> anyhow::Res
             own,
             &check_gateway_name,
         )?;
-        // A chosen name must outlive a renaming of the host: the central ACL may depend on it.
+        // Keep a typed name literally, so that it outlives a new host name: the central ACL may depend on it.
         answers.name = given.unwrap_or_else(|| "%h".to_owned());
     }
     if known.get("listener").is_none() {
@@ -122,7 +122,7 @@ pub fn ask(args: &InitArgs, prompt: &Prompt, known: &DocumentMut) -> anyhow::Res
     Ok(answers)
 }
 
-/// The URL of the central broker. A gateway may answer "none".
+/// The URL of the central broker. A gateway may reply "none".
 pub(crate) fn central_broker(
     prompt: &Prompt,
     role: Role,
@@ -146,7 +146,7 @@ pub(crate) fn central_broker(
     prompt.text(question, "--upstream", given, default, &check)
 }
 
-/// User name and password at the central broker. They are the last answers of a script.
+/// User name and password at the central broker. They are the last replies of a script.
 pub fn login(
     prompt: &Prompt,
     role: Role,
@@ -287,7 +287,7 @@ fn budget_bytes(text: &str) -> anyhow::Result<u64> {
     bytes.ok_or_else(|| anyhow!("write the MB a month, such as 20, 20MB or 1.5GB, from {least} to {most}"))
 }
 
-/// Refuses the flags for a listener or a bridge if the `imported` configuration has its own, which stay.
+/// Rejects the flags for a listener or a bridge if the `imported` configuration has its own, which stay.
 fn refuse_flags_against_import(args: &InitArgs, imported: &DocumentMut) -> anyhow::Result<()> {
     let of_listener = [
         ("--listen", args.listen.is_some()),

@@ -46,7 +46,7 @@ pub(crate) struct Summary<'a> {
 impl Summary<'_> {
     pub(crate) fn text(&self, verdict: &TrialOutcome) -> String {
         let names: Vec<&str> = self.files.iter().map(|file| &*file.name).collect();
-        // The names can take any number of lines. They come first, so that the rest fits a screen.
+        // Print the certificate's names first: they can take any number of lines, and the rest must fit a screen.
         let mut text = self.certified_names().unwrap_or_default();
         text += &format!("\nWritten to {}:\n{}", self.folder.display(), wrapped(&names.join(", "), 2));
         if let Some(devices) = &self.answers.devices {
@@ -62,7 +62,7 @@ impl Summary<'_> {
             for Ok(sentence) | Err(sentence) in budget::estimates(&self.settings.bridges) {
                 text += &wrapped(&format!("Budget of {sentence}."), 0);
             }
-            // The other verdicts say whether an unpacker has answered.
+            // Say that an unpacker is needed, unless the test's verdict already tells whether one has responded.
             if !matches!(verdict, TrialOutcome::Stored | TrialOutcome::NoUnpacker) {
                 text += &self.needs_unpacker();
             }
@@ -88,7 +88,7 @@ impl Summary<'_> {
     fn for_devices(&self, devices: &Devices) -> String {
         let mut text = String::new();
         if !devices.generated.is_empty() {
-            // Scripts read these lines.
+            // Print each generated password on a line of this fixed form, which scripts parse.
             for (user, password) in &devices.generated {
                 text += &format!("the password of user {user} is {password}\n");
             }

@@ -22,7 +22,7 @@ pub(super) fn overwrite(path: &Path, text: &str) -> io::Result<()> {
         file.set_len(old.len() as u64)?;
         return Err(error);
     }
-    // Blank lines cover the rest of a longer file until it is cut.
+    // Pad the new text with blank lines, which overwrite the rest of a longer file until it is truncated.
     let mut new = text.as_bytes().to_vec();
     new.resize(old.len() + growth.len(), b'\n');
     let unchanged = old.iter().zip(&new).take_while(|(old, new)| old == new).count();

@@ -132,7 +132,8 @@ impl Carrier {
         match result {
             Err(error) => Err(Fault::Tls(error)),
             Ok(_) if written.is_err() => Err(Fault::left()),
-            // Data may precede a close_notify; the end of the stream follows.
+            // Accept the data of a read even if a close_notify follows it: the next read reports the end of the
+            // stream.
             Ok(TlsEvent::Open | TlsEvent::Closed) if read > 0 => Ok(()),
             Ok(_) => Err(Fault::left()),
         }

@@ -11,7 +11,7 @@ const FIRST_BYTE_TIME: Duration = Duration::from_secs(2);
 const HANDSHAKE_TIME: Duration = Duration::from_secs(20);
 /// The most new connections that are spared, since every client is silent for a moment.
 const SPARED_MAX: usize = 16;
-/// They never get more than this part of all places: 16 means a sixteenth.
+/// The spared ones never get more than all places divided by this number.
 const SPARED_PART: usize = 16;
 /// The candidates among which the address with the most is sought. More would slow down accepting.
 const COMPARED_MAX: usize = 128;

@@ -1,5 +1,5 @@
 //! Reads the fields of a ClientHello that rustls does not expose: the record size limit, and the cipher
-//! suites of a handshake that fails. Also splits the server's answer into records.
+//! suites of a handshake that fails. Also splits the server's response into records.
 //!
 //! Only the first record is read. Nothing is validated here: rustls gets the same bytes afterwards.
 
@@ -31,7 +31,8 @@ impl Hello {
             let mut rest = wire.get(3..)?;
             let length = usize::from(take_number(&mut rest)?);
             if length <= RECORD_BYTES_MAX {
-                // A hello that goes on in a second record counts as far as it is here.
+                // Read the fields of the first record, and ignore a truncation: a ClientHello may continue in a
+                // second one.
                 let _ = hello.read_fields(rest.get(..length)?);
             }
         }
@@ -39,7 +40,7 @@ impl Hello {
     }
 
     fn read_fields(&mut self, message: &[u8]) -> Option<()> {
-        // Skips the message's type and length, the version and the random.
+        // Skip the ClientHello's type and length, its version and its random bytes.
         let mut rest = message.get(4 + 2 + 32..)?;
         let _session_id = take_short(&mut rest)?;
         let mut suites = take_long(&mut rest)?;
@@ -51,7 +52,7 @@ impl Hello {
                 (MAX_FRAGMENT_LENGTH, [exponent @ 1..=4]) => 256 << exponent,
                 (RECORD_SIZE_LIMIT, &[high, low]) => match usize::from(u16::from_be_bytes([high, low])) {
                     RECORD_BYTES_MAX.. => continue,
-                    // In TLS 1.3 the content type counts.
+                    // Subtract one byte from the record size limit, which in TLS 1.3 includes the content type.
                     limit => limit.max(64) - 1,
                 },
                 _ => continue,
@@ -63,7 +64,7 @@ impl Hello {
     }
 }
 
-/// The answer to a ClientHello, with each message of its first record in a record of its own, as OpenSSL
+/// The response to a ClientHello, with each message of its first record in a record of its own, as OpenSSL
 /// sends them. rustls puts them all into one, which a device with small buffers cannot hold. That record is
 /// never encrypted.
 pub(crate) fn one_record_per_message(flight: &[u8]) -> Vec<u8> {

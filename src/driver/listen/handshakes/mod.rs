@@ -151,7 +151,8 @@ async fn accept(shared: Rc<Handshakes>, listener: HandshakeListener) {
     loop {
         let (stream, from) = listening.next().await;
         while shared.is_full() {
-            // Lets the handshakes see what has arrived, and lets the one that was ended last close its socket.
+            // Yield, so that running handshakes read their input, and the one that was aborted last closes its
+            // socket.
             tokio::task::yield_now().await;
             shared.make_room();
         }
@@ -171,7 +172,7 @@ impl Handshakes {
 
     fn is_full(&self) -> bool {
         let mut in_flight = self.in_flight.borrow_mut();
-        // The handle of a finished task keeps the task's memory.
+        // Drop the handles of finished handshake tasks, which would keep those tasks' memory.
         in_flight.retain(|handshake| !handshake.task.is_finished());
         in_flight.len() >= self.handshakes_max.min(self.gate.room_for_handshakes())
     }
@@ -205,7 +206,7 @@ async fn handshake(
     let outcome =
         timeout(shared.timeout, handshaker.admit(stream, &mut from, &has_sent, shared.frame_bytes_max)).await;
     match outcome {
-        // Fails only when the process is stopping.
+        // Hand the connection to the broker thread. The send fails only when the process is stopping.
         Ok(Ok(admitted)) => drop(shared.arrivals.send(Arrival::Admitted(admitted)).await),
         Ok(Err(fault)) => {
             count(&refusals.handshake_failed);

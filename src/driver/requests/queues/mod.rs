@@ -40,13 +40,12 @@ struct FullTarget {
     limit: String,
 }
 
-/// Handles one request. A query is answered at once and writes nothing. A change is answered when it is
-/// durable.
+/// Handles one request. A query gets its response at once and writes nothing. A change gets it when it is durable.
 pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply: Reply<QueueResponse>) {
     let now = reactor.now();
     let is_change = request.is_change();
-    // Dead letters are moved back after a central broker was fixed, so bridges retry what they had stopped
-    // sending.
+    // Make all bridges retry what they had stopped sending, since an operator moves dead letters back after
+    // fixing a central broker.
     if request.is_move() {
         for link in &links.all() {
             link.ask_retry();
@@ -158,7 +157,7 @@ fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<QueueResponse, Request
     Ok(QueueResponse::Done)
 }
 
-/// Stores the grant itself, so that it is durable before the answer, and wakes the bridge's links.
+/// Stores the grant itself, so that it is durable before the response, and wakes the bridge's links.
 fn grant(
     broker: &mut Broker,
     links: &[Arc<LinkStatus>],
@@ -208,7 +207,8 @@ fn transactions(broker: &Broker) -> Vec<TransactionLine> {
 fn imported(message: &Imported, calendar: &Calendar, now: Now) -> Message {
     let user = message.properties.iter().map(|(name, value)| (name.as_str().into(), value.as_str().into()));
     let date = message.published.filter(|_| !message.time_unknown).map(Wall);
-    // This gateway's timeline cannot hold an unknown time, or a date at which the gateway was off.
+    // Keep the original date in the message's source: the timeline cannot express an unknown time, or a date when
+    // the gateway was off.
     let source = Source { time: date.filter(|date| *date >= DATE_MIN), ..Source::default() };
     let has_own_time = date.is_some() || message.time_unknown;
     let source = has_own_time.then(|| Box::new(source));

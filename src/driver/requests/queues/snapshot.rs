@@ -1,6 +1,6 @@
 //! What a count fixes when it begins, so that the purge after it deletes no other messages.
 //!
-//! The caller keeps it as an opaque text, so the gateway keeps nothing for a question that is never answered.
+//! The caller keeps it as an opaque text, so the gateway keeps nothing for a purge that is never confirmed.
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -49,7 +49,7 @@ impl FromStr for Snapshot {
     fn from_str(text: &str) -> Result<Self, SnapshotError> {
         let mut parts = text.split('-');
         let run: u64 = number(parts.next())?;
-        // An earlier run may be of another release, with other parts.
+        // Check the run before parsing the rest, since another release's snapshot may have other parts.
         if run != *RUN {
             return Err(SnapshotError::Restarted);
         }

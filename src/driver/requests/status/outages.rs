@@ -19,7 +19,7 @@ const BURST: u32 = 5;
 /// The time in which a connection earns the lines of one more outage.
 const PAUSE: Duration = Duration::from_secs(600);
 
-/// What the log has told so far, by link name.
+/// What has been logged so far, by link name.
 #[derive(Debug, Default)]
 pub(super) struct OutageLog(BTreeMap<String, Told>);
 
@@ -35,7 +35,7 @@ struct Told {
     unforwarded: Unforwarded,
 }
 
-/// The terms of a ledger by which a message leaves without reaching the central broker.
+/// The counters of a ledger by which a message leaves without reaching the central broker.
 #[derive(Clone, Copy, Debug, Default)]
 struct Unforwarded([u64; 5]);
 
@@ -136,7 +136,7 @@ impl Unforwarded {
         ])
     }
 
-    /// Such as `3 dropped, 2 expired`. `None`: no term has grown.
+    /// Such as `3 dropped, 2 expired`. `None`: no counter has grown.
     fn since(self, before: Self) -> Option<String> {
         let grown = self.0.into_iter().zip(before.0).map(|(now, before)| now.saturating_sub(before));
         let fates = grown.zip(Self::FATES).filter(|(count, _)| *count > 0);

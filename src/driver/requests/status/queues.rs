@@ -14,7 +14,7 @@ use tidegate_net::hub::Hub;
 
 use crate::requests::holdings::holders;
 
-/// The most holders that the view of a queue names.
+/// The most consumers that the view of a queue names.
 const HOLDERS_LISTED_MAX: usize = 50;
 
 /// The queues that a status lists, and the sums over all queues.
@@ -101,7 +101,7 @@ pub(super) fn select(hub: &Hub, which: &QueueSelection, wall: Wall) -> Option<Se
         }
         QueueSelection::Page(query) if query.merged => {
             let with_holders = |queue: &QueueFigures<'_>| {
-                // Finding the holders visits every session, so a list of all queues has none.
+                // List consumers only for a queue that is requested by name, since finding them visits every session.
                 let mut holders = if query.name.is_some() { holders(hub, queue) } else { Vec::new() };
                 let holders_omitted = holders.len().saturating_sub(HOLDERS_LISTED_MAX) as u64;
                 holders.truncate(HOLDERS_LISTED_MAX);

@@ -43,7 +43,7 @@ impl StuckLog {
         }
         self.check_at = now + CHECK_INTERVAL;
 
-        // A client that the gateway does not read may well have sent its acknowledgements.
+        // Consider only MQTT clients whose socket is being read: a paused one may have sent its acks already.
         let is_read_mqtt = |window: &FullWindow<'_>| {
             hub.slots().protocol(window.conn) == Some(Protocol::Mqtt) && hub.waits_for(window.conn).is_none()
         };

@@ -25,7 +25,7 @@ pub(super) enum Due {
     All,
 }
 
-/// What the log has told so far.
+/// What has been logged so far.
 #[derive(Debug, Default)]
 pub(super) struct UndeliveredLog {
     undelivered: [Logged; UndeliveredCause::ALL.len()],
@@ -41,7 +41,7 @@ struct BridgeLosses {
     no_subscribers: Logged,
 }
 
-/// One counter, and how much of it the log has told.
+/// One counter, and how much of it has been logged.
 #[derive(Debug, Default)]
 struct Logged {
     total: u64,
@@ -130,7 +130,8 @@ impl BridgeLosses {
                 );
             }
         }
-        // No warning, since the central broker's own rules may have consumed them.
+        // Log messages without a subscriber only as info, since the central broker's own rules may have consumed
+        // them.
         if let Some(count) = self.no_subscribers.take(due) {
             info!(
                 bridge,

@@ -85,7 +85,7 @@ impl Logins {
         self.reauthentications.front().map(|(since, _)| since.plus_millis(self.reauthentication_millis_max))
     }
 
-    /// An open connection that has not answered its challenge in time.
+    /// An open connection that has not responded to its challenge in time.
     pub(in crate::hub) fn next_late_reauthentication(&mut self, now: Mono) -> Option<ConnId> {
         while self.next_reauthentication_timeout()? <= now {
             let (since, id) = self.reauthentications.pop_front()?;

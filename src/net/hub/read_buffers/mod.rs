@@ -33,7 +33,7 @@ const LARGE_BYTES_MIN: usize = 64 << 10;
 /// While memory for small packets is getting short, an open-ended frame needs a reservation from this size on.
 /// It then waits with one usual read in its buffer, like a large packet that announces its length.
 const CROWDED_OPEN_ENDED_BYTES_MIN: usize = 16 << 10;
-/// A message shares its read buffer if the unused rest is at most this part of the packet.
+/// A message shares its read buffer if the unused rest is at most the packet's length divided by this number.
 pub(super) const SLACK_PART: usize = 8;
 /// The smallest packet length that is predicted and read in place. Shorter packets fit into a usual read.
 const EXPECTED_BYTES_MIN: usize = 16 << 10;
@@ -129,7 +129,7 @@ impl Input {
         if self.is_steady { IN_PLACE_READS } else { 1 }
     }
 
-    /// Notes a read of `bytes` with this many packets.
+    /// Records a read of `bytes` with this many packets.
     pub(super) fn note_read(&mut self, bytes: usize, packets: u64) {
         self.is_coarse = bytes as u64 >= packets * COARSE_BYTES_MIN;
     }
@@ -314,7 +314,7 @@ impl ReadBuffers {
         let is_large = arrived > 0 && !ending && self.needs_reservation(bytes);
         match (input.reserved, is_large) {
             (Reserved::No, false) | (Reserved::Waiting, true) => return,
-            // The packet is complete, and its command is blocked.
+            // Keep the reservation of a complete packet while its command is blocked.
             (Reserved::Yes, _) if blocked => return,
             (Reserved::Yes, true) if self.reservations.note_progress(id, bytes, arrived, now) => {
                 return self.reservations.set_unallocated(id, unallocated);
@@ -382,7 +382,7 @@ impl ReadBuffers {
         self.grant_waiting(slots, now);
     }
 
-    /// Notes that a command is no longer blocked.
+    /// Records that a command is no longer blocked.
     pub(super) fn note_released(&mut self) {
         self.has_changed = true;
     }
@@ -393,7 +393,7 @@ impl ReadBuffers {
         self.reservations.waits_behind_parked() && self.has_changed
     }
 
-    /// Grants reservations to the packets that [parked ones](reservations) must not hold up. `would_park` tells
+    /// Grants reservations to the packets that [parked ones](reservations) must not block. `would_park` tells
     /// whether a connection's packet would find no room either. Returns whether any was granted.
     pub(super) fn grant_past_parked(
         &mut self,
@@ -459,14 +459,14 @@ impl ReadBuffers {
     fn next_to_close(&self, slots: &Connections) -> Option<usize> {
         let reserved = self.reservations.holders().filter_map(|id| slots.get(id));
         let reserved: u64 = reserved.map(|slot| slot.input.partial.capacity() as u64).sum();
-        // A single reserved packet may exceed its share. The others are not to blame while they keep to
-        // theirs.
+        // Close nobody if only reserved packets cause the excess. A single one may exceed its share, and the
+        // unreserved buffers are within theirs.
         if reserved > 0 && self.bytes - reserved <= self.bytes_max / SMALL_PACKETS_PART {
             return None;
         }
 
-        // Producers pile up behind a full queue, each with the start of a packet. The largest buffer may then be
-        // the result of the worker that they wait for, so the one that has waited longest is closed.
+        // Close the longest waiter if the partial packets of waiting producers cause the excess. The largest
+        // buffer may then be the result of the worker that they all wait for.
         let waiting = self.reservations.waiters().filter_map(|id| slots.get(id));
         let waiting: u64 = waiting.map(|slot| slot.input.partial.capacity() as u64).sum();
         if waiting > self.bytes_max / SMALL_PACKETS_PART {

@@ -3,11 +3,11 @@
 //! The buffer of a large packet becomes the message, so its body is in memory once. All reservations fit into
 //! half of the read buffers. A connection that gets none is not read until it does, in order of arrival, so
 //! a packet with a reservation can always complete. A peer that sends too slowly while others wait is
-//! disconnected. Streaming bodies to the disk would save this memory, but a slow publisher would hold up
+//! disconnected. Streaming bodies to the disk would save this memory, but a slow publisher would delay
 //! every commit.
 //!
 //! A complete packet whose command waits for room is *parked*. It keeps its memory until a consumer makes that
-//! room, and the consumer may first have to send a large packet itself. So parked packets never hold up a packet
+//! room, and the consumer may first have to send a large packet itself. So parked packets never block a packet
 //! for other queues: it passes the waiters that would only be parked too, and alone it may exceed the limit.
 //! While the store is behind, no packet passes, since it would have to wait for the store too.
 //!

@@ -57,7 +57,7 @@ fn topics_of_node(filter: &str) -> Vec<String> {
         true => format!("{namespace}/{group}/{kind}/{node}/{device}"),
         false => format!("{namespace}/{group}/{kind}/{node}"),
     };
-    // `spBv1.0/STATE/` belongs to host applications.
+    // Return no topics for `spBv1.0/STATE/`, which belongs to host applications.
     if group == "STATE" { Vec::new() } else { MESSAGE_TYPES.map(topic).into() }
 }
 

@@ -46,7 +46,7 @@ pub fn add_warnings(raw: &RawBridge, at: &str, check: &Check<'_>, warnings: &mut
         let read: Vec<Url> = urls.iter().filter_map(|url| parse(url).ok()).collect();
         for (place, url) in read.iter().enumerate() {
             if read[..place].iter().filter(|known| is_same(known, url)).count() == 1 {
-                // A query may hold a secret signature.
+                // Strip the query from the URL in the warning: it may contain a secret signature.
                 let shown = urls[place].split('?').next().unwrap_or_default();
                 let what = format!(
                     "{shown} is listed twice and counts once: replace it with another address, or remove it"

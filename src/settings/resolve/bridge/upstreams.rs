@@ -108,7 +108,7 @@ fn shard_link(
     let raw_one = RawBridge { url: upstream.url.clone(), urls: upstream.urls.clone(), ..raw.clone() };
     addresses(&raw_one, own, check)?;
     let link = link(&raw_one, at, check)?;
-    // The shard's name becomes a part of the link's name, so it must be valid as one.
+    // Check the shard's name by the rules for a link's name, since it becomes a part of that.
     if let Err(Mistake { key, what }) =
         config::rules::check(&LinkConfig { name: name.clone(), ..link.clone() })
         && key.as_deref() == Some("name")
@@ -116,7 +116,7 @@ fn shard_link(
         return check.fail(&format!("{own}.name"), what);
     }
     let mut link = link.for_broker(&name, weight);
-    // The bridge's limits are divided among its shards.
+    // Divide the bridge's inbound window and rate limits among its shards.
     let count = raw.upstream.len() as u32;
     link.inbound_window = (link.inbound_window / count as u16).max(1);
     link.rate_max = link.rate_max.map(|rate| (rate / count).max(1));

@@ -56,7 +56,7 @@ pub(crate) fn guard_pages<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Re
 pub fn abandon(database: Database) {
     guarded(move || {
         let _dropped_on_the_way = database;
-        // This bypasses the panic hook.
+        // Unwind with `resume_unwind`, which bypasses the panic hook, to drop the database without a commit.
         resume_unwind(Box::new(()));
     });
 }

@@ -46,7 +46,7 @@ impl Region {
         let shrinks = bytes < self.known_bytes()?;
         self.space.extend(bytes)?;
         *self.length.lock().unwrap_or_else(PoisonError::into_inner) = Some(bytes);
-        // Closing cuts off all free pages, and a full store needs some to delete its messages.
+        // Keep some free pages when the file shrinks: a full store needs them to delete its messages.
         if shrinks && self.space.can_grow_from(bytes) { self.trim(self.space.kept_bytes()) } else { Ok(()) }
     }
 
@@ -67,13 +67,13 @@ impl Region {
             return;
         }
         let Some(allocation) = self.allocation() else { return };
-        // A reader may write a page meanwhile, to make room in redb's cache.
+        // Lock the list of fresh pages while punching holes: a reader may evict and write a cached page.
         let fresh = self.fresh.lock().unwrap_or_else(PoisonError::into_inner);
         let has_released = fresh.len() < FRESH_PAGES_MAX
             && release(&|visit| allocation.each_free(with_older, &mut |free| without(free, &fresh, visit)));
         drop(fresh);
         if has_released {
-            // The blocks are free once this is durable. The next write reports an error.
+            // Sync, so that the punched blocks become free. The next write reports a failure of this sync.
             let _ = self.sync();
         }
     }

@@ -35,7 +35,7 @@ pub(crate) fn put_marks(out: &mut Vec<u8>, hashes: &[u64], mark_bits: u32) {
     out.resize(start + bytes_for(hashes.len(), mark_bits), 0);
     let bits = &mut out[start..];
     let places = || hashes.iter().map(|hash| place(*hash, hashes.len(), mark_bits));
-    // A counting sort, which is faster than comparing: `next` becomes the position of each group's next hash.
+    // Sort by group with a counting sort, which is faster: `next` becomes the position of each group's next hash.
     let mut next = vec![0; hashes.len()];
     for (group, _) in places() {
         next[group] += 1;
@@ -72,7 +72,7 @@ impl<'a> Marks<'a> {
     /// Parses a set from the front of `input` and advances it; `None` if the set is malformed.
     pub(crate) fn take(input: &mut &'a [u8], mark_bits: u32) -> Option<Self> {
         let hashes = usize::try_from(take_varint(input)?).ok()?;
-        // Each hash needs more than one bit, so the input's length bounds their number.
+        // Reject a count that the input cannot contain: each hash takes more than one bit.
         let fits = (1..=MARK_BITS_MAX).contains(&mark_bits) && hashes / 8 <= input.len();
         if !fits {
             return None;
@@ -85,7 +85,7 @@ impl<'a> Marks<'a> {
     /// Whether the hash may be in the set.
     pub(crate) fn may_have(&self, hash: u64) -> bool {
         let (group, mark) = place(hash, self.hashes, self.mark_bits);
-        // The group begins behind as many zeros as there are groups before it.
+        // Find the start of the hash's group: it lies behind one zero bit for each earlier group.
         let mut at = 0;
         let mut zeros = group;
         for byte in self.bits {

@@ -129,9 +129,9 @@ impl LentFilters<'_> {
             }
             return Vec::new();
         }
-        // Cleared before the write, so that on a full disk the filters alone start no further checkpoint.
+        // Clear the flag before the write, so that on a full disk the filters alone start no further checkpoint.
         waiting.has_read = false;
-        // A segment that was repacked may begin where the old one did: its own filter comes last.
+        // Put the new filters last, so that they win: a repacked segment may have the key of an old one.
         let mut due: Vec<PendingFilter> = waiting.filters.values().cloned().chain(made).collect();
         due.sort_by_key(|pending| pending.key);
         due

@@ -105,7 +105,7 @@ impl Writer {
             hot.needs_repack().then(|| Packing { excess: hot.sums.runs - hot.runs_max / 2, full_too: true });
         match cause {
             Cause::Threshold => crowded,
-            // A batch waits for one attempt only: packing may not help.
+            // Repack for a waiting batch only once, because repacking may not help.
             Cause::Room(_) if hot.needs_repack_first() && !self.is_repacking => crowded,
             Cause::Idle if sweep && hot.sums.runs > 0 => {
                 Some(Packing { excess: hot.sums.runs, full_too: false })
@@ -146,7 +146,7 @@ impl Writer {
                 if least.lsn > usual.lsn { least } else { usual }
             }
         };
-        // Without room in redb, the checkpoint can only pass records whose messages are all settled.
+        // If redb has no room, stop the checkpoint at the oldest unsettled message, so that it moves none.
         let limit = if self.keeps_messages_in_wal(cause) { hot.oldest_live() } else { None };
         match limit {
             Some(oldest) if oldest < point.lsn => self.wal.point_at_or_before(oldest).unwrap_or(usual),
@@ -156,8 +156,8 @@ impl Writer {
 
     /// Whether messages must stay in the WAL, because the cold tier has no room for them.
     fn keeps_messages_in_wal(&self, cause: Cause) -> bool {
-        // On a disk that another program keeps full, each failed checkpoint loses blocks to that program. A
-        // full store needs its last ones to delete messages, so it risks them only if somebody waits.
+        // Risk a full store's last blocks only if somebody waits for the checkpoint. It needs them to delete
+        // messages, and each failed checkpoint loses blocks to a program that keeps the disk full.
         let is_awaited = matches!(cause, Cause::Room(_) | Cause::Close);
         let has_last_blocks =
             self.shared.capacity() == Capacity::Full && self.shared.cold.region().space().was_nearly_full();
@@ -173,7 +173,7 @@ impl Writer {
                 self.sweep_again = again;
                 self.cold_full = self.is_cold_full() && !self.shared.wal_fits();
                 self.sweep_failed = false;
-                // Runs that batches have added since the repacking say nothing about its success.
+                // Keep the flag only if the repacking itself fell short: runs that later batches added do not count.
                 self.is_repacking &= self.shared.hot().has_repack_fallen_short;
             }
             Outcome::NoSpace => {

@@ -1,9 +1,9 @@
 //! The writer: stages batches into one WAL record, commits it, takes snapshots and frees room.
 //!
-//! It has no threads, so tests drive it directly: `stage` until it refuses, `flush`, `start_checkpoint`, and
-//! `end_checkpoint` with the outcome. A staged batch is in the index at once, where page loads see it, and
-//! durable after `flush`. Snapshots are taken only when nothing is staged, so they hold only durable state.
-//! The exception is a batch that no record takes: see [`unlogged`].
+//! It has no threads, so tests drive it directly: `stage` until a batch is not taken, `flush`,
+//! `start_checkpoint`, and `end_checkpoint` with the outcome. A staged batch is in the index at once, where page
+//! loads see it, and durable after `flush`. Snapshots are taken only when nothing is staged, so they contain only
+//! durable state. The exception is a batch that no record takes: see [`unlogged`].
 
 mod checkpoints;
 mod unlogged;
@@ -201,7 +201,7 @@ impl Writer {
             return Ok(Staged::FlushFirst(batch));
         }
 
-        // The size is known only after encoding, so a batch that does not fit is taken out again.
+        // Encode the batch to learn its size. If it does not fit, it is removed from the record again.
         if !batch.ops.is_empty() {
             self.encoder.add(&batch, &self.scratch);
         }
@@ -245,7 +245,7 @@ impl Writer {
     fn has_room(&self, need: u64) -> bool {
         let enqueues = self.encoder.has_enqueues();
         let is_memory_full = self.rows_full || (enqueues && self.messages_full);
-        // On a full disk no checkpoint can free memory, so waiting for one would not help.
+        // Ignore the memory limit on a full disk: no checkpoint can free memory, so waiting would not help.
         let has_memory = !is_memory_full || self.is_cold_full();
         has_memory && need <= self.wal.room(enqueues)
     }
@@ -378,7 +378,7 @@ impl Writer {
     /// WAL space.
     fn overhead(&self, hot: &Hot) -> u64 {
         let places = hot.sums.places as u64;
-        // Properties are counted for each queue, though a message is in memory once.
+        // Cap the memory of properties by the WAL's content: the sum counts a message once for each queue.
         let lists = hot.sums.lists_bytes.min(self.wal.used() * LISTS_FACTOR_MAX);
         places * PLACE_BYTES + places.min(self.wal.used() / RECORD_BYTES_MIN) * MESSAGE_BYTES + lists
     }
@@ -389,7 +389,7 @@ impl Writer {
     /// and those that wait for it. Otherwise the checkpoint fails when another program fills the disk, and
     /// settlements wait behind a batch that never finds room.
     fn outgrows_ballast(&self, hot: &Hot) -> bool {
-        // Padding is counted for each queue, though a message is stored once.
+        // Cap the padding by the WAL's content: the sum counts a message once for each queue.
         hot.sums.padding_bytes.min(self.wal.used()) >= self.wal.size() / PADDING_PART
     }
 

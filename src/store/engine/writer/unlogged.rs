@@ -51,7 +51,7 @@ impl Writer {
         self.shared.unlogged_bytes.store(bytes, Ordering::Relaxed);
         self.unlogged = Some(Unlogged { batch, is_taken: false, failures: 0 });
 
-        // An earlier failure says nothing about the room that there is now.
+        // Forget that an earlier checkpoint found the disk full: there may be room for this batch now.
         self.retry_after_full();
     }
 
@@ -63,8 +63,8 @@ impl Writer {
         }
         self.unlogged.as_mut()?.is_taken = true;
 
-        // Backlog files commit before the main file. If they removed what this batch settles, a power cut in
-        // between would keep the removal and lose the batch.
+        // Take the snapshot without removals from backlog files, which commit before the main file. A power cut
+        // in between would keep the removal of what this batch settles, and lose the batch.
         let mut hot = self.shared.hot();
         let mut snapshot = hot.snapshot(self.wal.head_point(), None);
         hot.defer_backlog_removals(&mut snapshot);
@@ -84,7 +84,7 @@ impl Writer {
             let bytes = self.shared.unlogged_bytes.load(Ordering::Relaxed);
             return Err(StoreError::NoRoomForBatch { bytes });
         }
-        // Only a durable checkpoint frees the unwritten block.
+        // Withhold the receipt until the WAL is empty: only a durable checkpoint frees the batch's block.
         if self.wal.used() > 0 {
             return Ok(None);
         }

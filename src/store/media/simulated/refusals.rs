@@ -1,17 +1,17 @@
-//! A full disk that refuses writes even to blocks that the file has already, as one with copy-on-write does.
+//! A full disk that rejects writes even to blocks that the file has already, as one with copy-on-write does.
 
 use std::io;
 
-/// Counts the writes of a file, and knows which of them are refused.
+/// Counts the writes of a file, and knows which of them are rejected.
 #[derive(Clone, Default)]
 pub(super) struct Refusals {
     writes: u64,
-    /// The number of the first write that is refused.
+    /// The number of the first write that is rejected.
     first_refused: Option<u64>,
 }
 
 impl Refusals {
-    /// Counts a write, and fails if it is refused.
+    /// Counts a write, and fails if it is rejected.
     pub(super) fn count_write(&mut self) -> io::Result<()> {
         self.writes += 1;
         if self.has_begun() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
@@ -24,7 +24,7 @@ impl Refusals {
 
 #[cfg(test)]
 impl super::SimMedia {
-    /// Refuses the `n`th write from now on, and all that follow.
+    /// Rejects the `n`th write from now on, and all that follow.
     pub(crate) fn refuse_writes_from(&self, n: u64) {
         let refusals = &mut self.state().refusals;
         refusals.first_refused = Some(refusals.writes + n);
@@ -34,12 +34,12 @@ impl super::SimMedia {
         self.state().refusals.first_refused = None;
     }
 
-    /// Whether writes are being refused.
+    /// Whether writes are being rejected.
     pub(crate) fn is_refusing(&self) -> bool {
         self.state().refusals.has_begun()
     }
 
-    /// The number of writes so far, with the refused ones.
+    /// The number of writes so far, with the rejected ones.
     pub(crate) fn writes(&self) -> u64 {
         self.state().refusals.writes
     }

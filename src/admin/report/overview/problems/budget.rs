@@ -30,7 +30,7 @@ pub(super) struct BudgetFault {
     backlog_bytes: u64,
     /// Whether most of the usage came from the central broker, and includes messages of `in` rules.
     is_inbound: bool,
-    /// Whether the bridge is connected over an unmetered link, so that the budget stops nothing now.
+    /// Whether the bridge is connected over an unmetered uplink, so that the budget stops nothing now.
     is_unmetered: bool,
     /// Set if high priority has used more than its part.
     overrun_by: Option<TopPublisher>,

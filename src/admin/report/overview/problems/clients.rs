@@ -100,7 +100,7 @@ fn is_above_half(usage: LimitUsage) -> bool {
 }
 
 impl<'a> Rejection<'a> {
-    /// Classifies a rejection. `None`: it is not a problem of its own (a port probe, a full disk), or the
+    /// Classifies a rejection. `None`: it is not a problem of its own (a port scan, a full disk), or the
     /// client has connected since.
     fn of(RejectedClient { refused, is_here }: &'a RejectedClient) -> Option<Self> {
         use Cause::*;
@@ -152,7 +152,7 @@ impl<'a> Rejection<'a> {
             }
         };
 
-        // The headline is that of all rejections together: `rejections_headline`.
+        // The diagnosis gets no headline of its own: `rejections_headline` makes one for all rejections together.
         let severity = if self.refused.may_be_resolved { Info } else { Warn };
         let diagnosis = Diagnosis::new(self.code, severity, ClientsRejected, "")
             .text(&self.refused.text)
@@ -307,7 +307,7 @@ pub(crate) fn rejections_headline(facts: &Facts, now: u64) -> Option<(String, St
             format!("{at_least}{} cannot connect", counted(count, "client", "clients"))
         }
         _ if latest.cause == Cause::Stalled => "A stalled client was disconnected".to_owned(),
-        // Such a message may have been delivered all the same.
+        // Say "cannot retain" and not "rejects": the message may still have been delivered.
         _ if matches!(latest.cause, Cause::RetainedFull | Cause::RetainedTooLarge) => {
             "This gateway cannot retain some messages".to_owned()
         }

@@ -28,7 +28,7 @@ pub(super) fn is_old_and_final(last: &LastRefusal) -> bool {
     is_final(last) && last.acknowledged_since > 0 && last.age_ms >= REJECTION_MILLIS
 }
 
-/// Describes a denial that [holds the backlog](holds_backlog). `exclusion` is the advice to exclude its topic.
+/// Describes a denial that blocks the backlog; see [`holds_backlog`]. `exclusion` is the advice to exclude its topic.
 pub(super) fn describe(link: &LinkSnapshot, last: &LastRefusal, exclusion: &str) -> Diagnosis {
     let headline = format!("{} denies messages", name(&link.name));
     let mut diagnosis = Diagnosis::new(LINK_REFUSED, Warn, Blocked, headline)

@@ -30,7 +30,7 @@ pub(super) enum MemoryFault<'a> {
 }
 
 pub(super) fn find(facts: &Facts) -> impl Iterator<Item = MemoryFault<'_>> {
-    // A limit of 0 turns retained messages off, and then nobody misses the stored ones.
+    // Report no unloaded retained messages if a limit of 0 has turned retaining off.
     let retains = facts.retained_messages.max > 0 && facts.retained_memory.max > 0;
     let has_unloaded = retains && facts.unloaded_retained > 0;
     let paused = facts.paused_queue.as_ref().filter(|paused| paused.time >= PAUSE_NOTICE);

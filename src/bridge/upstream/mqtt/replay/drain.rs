@@ -1,13 +1,13 @@
 //! Finds out when the session's queue at the central broker is empty, for which MQTT has no packet.
 //!
 //! In each *round* the bridge acknowledges what it has received, and then pings. A broker with a queue refills
-//! its window before it answers. So the round is *quiet* if nothing is in flight at the answer, or less than
+//! its window before it responds. So the round is *quiet* if nothing is in flight at the pong, or less than
 //! at an earlier one.
 
 use tidegate_model::Mono;
 
 /// Quiet rounds in a row that end the wait. The second is for a broker that reads its queue or its retained
-/// values in the background, and answers a ping meanwhile.
+/// values in the background, and responds to a ping meanwhile.
 const QUIET_ROUNDS: u8 = 2;
 /// After this time every round counts as quiet, because live messages may fill the window for ever.
 const WAIT_MILLIS_MAX: u64 = 60_000;
@@ -27,7 +27,7 @@ pub(super) struct Drain {
 
 #[derive(Debug)]
 struct Ping {
-    /// Other pings whose answers come first.
+    /// Other pings whose responses come first.
     others: u32,
     /// The acknowledgements that the broker reads before this ping.
     acknowledged: u64,
@@ -68,7 +68,7 @@ impl Drain {
         self.quiet_rounds >= QUIET_ROUNDS
     }
 
-    /// Whether the round's ping is due. If so, it is recorded as sent behind `others` unanswered ones.
+    /// Whether the round's ping is due. If so, it is recorded as sent behind `others` outstanding ones.
     pub(super) fn take_ping(&mut self, others: u32) -> bool {
         let is_due = self.ping.is_none() && self.acknowledged >= self.ping_after;
         if is_due {

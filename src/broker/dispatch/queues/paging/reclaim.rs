@@ -29,7 +29,7 @@ pub(super) fn trim_caches(
     let stored = queues.iter().filter(|(_, queue)| !queue.is_volatile() && queue.cache_len() > 0);
     let mut caches: Vec<_> = stored.map(|(key, queue)| (queue.cache_memory(), key)).collect();
     caches.sort_unstable_by(|a, b| b.cmp(a));
-    // The first round halves each cache, and the second one empties it.
+    // Trim in two rounds: the first halves each cache, and the second empties it.
     for part in [2, usize::MAX] {
         for &(cache_bytes, key) in &caches {
             if budget.has_room(memory + spare) {
@@ -39,13 +39,13 @@ pub(super) fn trim_caches(
             trimmed += 1;
         }
     }
-    // What is still in the cache of a group was returned by a member while other messages are in flight.
+    // Find the groups that still have a cache: it has messages that members returned while others are in flight.
     let has_returned =
         |key: &QueueKey| queues[*key].cache_len() > 0 && queues[*key].owner().group().is_some();
     let keys = caches.into_iter().map(|(_, key)| key).filter(has_returned);
     let returned: BTreeSet<QueueRef> = keys.map(|key| queues.reference(key)).collect();
     if !budget.has_room(memory) && !returned.is_empty() {
-        // A session that has left its group may still hold messages of it.
+        // Collect the deliveries of all sessions: one that has left its group may still have some in flight.
         let slots = sessions.iter().flat_map(|(_, session)| session.inflight().iter());
         for slot in slots.filter(|slot| returned.contains(&slot.queue)) {
             queues[slot.queue.key].keep_out_of_turn(slot.seq);
@@ -56,7 +56,7 @@ pub(super) fn trim_caches(
         trimmed += returned.len() as u64;
     }
     if budget.is_overdrawn() && budget.has_stored_caches() {
-        // What is left is shared with volatile queues.
+        // Charge the remaining messages as volatile: volatile queues share them, so they cannot be evicted.
         for (_, queue) in queues.iter() {
             queue.count_as_volatile(budget);
         }
@@ -82,7 +82,7 @@ pub(crate) fn drop_from_largest(
     budget: &mut MemoryBudget,
     stats: &mut Stats,
 ) -> bool {
-    // A client that is slow itself must not cost another one its messages.
+    // Drop nothing for a queue that is large itself: a slow client must not cost another one its messages.
     if queues[needy].cache_memory() >= budget.bytes_max() / 16 {
         return false;
     }
