@@ -97,6 +97,10 @@ impl PacketIds {
     /// The next free identifier.
     #[inline]
     fn take(&mut self, state: u8) -> Option<PacketId> {
+        debug_assert!(
+            self.table.len() == usize::from(self.messages) + usize::from(self.requests),
+            "each identifier in use is counted as a message or as a request"
+        );
         if self.table.len() >= usize::from(u16::MAX) {
             return None;
         }

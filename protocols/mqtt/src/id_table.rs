@@ -97,6 +97,7 @@ impl IdTable {
     /// Puts a new identifier into the first free slot from its home on; there is one.
     #[inline]
     fn place(&mut self, slot: Slot) {
+        debug_assert!(self.len() * 2 < self.slots.len(), "the table has grown before it is half full");
         let mask = self.slots.len() - 1;
         let mut at = self.home(slot.id);
         while self.slots[at].id != 0 {

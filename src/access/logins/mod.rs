@@ -341,6 +341,10 @@ impl Gate {
     }
 
     fn remember(&mut self, cache_key: CacheKey, login: &Login) -> Identity {
+        debug_assert!(
+            self.order.len() == self.verified.len(),
+            "each cached password is in the eviction order"
+        );
         if self.order.len() >= VERIFIED_MAX
             && let Some(oldest) = self.order.pop_front()
         {

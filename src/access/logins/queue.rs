@@ -112,6 +112,7 @@ impl LoginQueue {
     fn take_at(&mut self, index: usize) -> Option<Waiting> {
         let waiting = self.waiting.remove(index)?;
         self.bytes -= waiting.bytes;
+        debug_assert!(!self.waiting.is_empty() || self.bytes == 0, "an empty queue counts no bytes");
         Some(waiting)
     }
 }

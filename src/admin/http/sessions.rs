@@ -91,6 +91,7 @@ impl Sessions {
         if self.open.len() >= SESSIONS_MAX {
             self.end(self.to_evict(who.role), LoginEnding::Evicted);
         }
+        debug_assert!(self.open.len() < SESSIONS_MAX, "one eviction makes room for the new session");
         self.open.push(Entry { secret, who, until: now + SESSION_MILLIS });
     }
 
@@ -128,6 +129,7 @@ impl Sessions {
     }
 
     fn end(&mut self, at: usize, why: LoginEnding) {
+        debug_assert!(self.ended.len() <= ENDED_MAX, "the list of ended sessions stays within its bound");
         if self.ended.len() == ENDED_MAX {
             self.ended.pop_front();
         }

@@ -236,6 +236,7 @@ impl Requester {
         let (reply, response) = oneshot::channel();
         let request = request(reply);
         let kind = request.kind();
+        debug_assert_eq!(Kind::ALL[kind as usize], kind, "the slots are indexed by kind");
         let exchange = async {
             let slot = Arc::clone(&self.slots[kind as usize]).acquire_owned().await.ok()?;
             self.sender.send((request, slot)).await.ok()?;

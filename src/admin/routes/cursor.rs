@@ -27,6 +27,7 @@ impl Cursor {
 
     /// The next part, with at most `count` messages. The last part has no `next`.
     pub(crate) async fn read(&mut self, broker: &Requester, count: usize) -> Result<FoundPart, RequestError> {
+        debug_assert!(count > 0, "a part has room for at least one message");
         for _ in 0..TRIES_MAX {
             let search = Box::new(Search { count, ..self.search.clone() });
             let QueueResponse::Found(part) = call(broker, QueueRequest::Search(search), "").await? else {

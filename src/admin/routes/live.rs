@@ -102,6 +102,7 @@ async fn forward_events(
 
 /// Broadcasts the overview while there are viewers.
 async fn broadcast_overview(live: Live) {
+    debug_assert!(live.is_running.load(Ordering::Acquire), "the caller has marked the broadcast as running");
     let mut known = Vec::new();
     let mut ticks = 0u32;
     while live.events.receiver_count() > 0 {

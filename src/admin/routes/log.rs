@@ -94,6 +94,10 @@ impl Tail {
     /// The lines after number `after`. A number beyond the last is from an earlier process, and selects all
     /// lines.
     fn after(&self, after: u64, now: u64) -> Lines {
+        debug_assert!(
+            self.lines.back().is_none_or(|line| line.number == self.last),
+            "the newest line has the last number"
+        );
         let after = if after > self.last { 0 } else { after };
         let lines: Vec<Line> = self.lines.iter().filter(|line| line.number > after).cloned().collect();
         let first = lines.first().map_or(self.last + 1, |line| line.number);

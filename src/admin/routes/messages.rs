@@ -201,6 +201,7 @@ async fn resend_retained(
 impl MessageRoutes {
     /// Reads pages until the count is reached, all topics are scanned, or [`PAGES_MAX`].
     async fn list_retained(&self, mut query: RetainedQuery) -> Result<RetainedPage> {
+        debug_assert!(query.count > 0, "a list has room for at least one message");
         let mut all = RetainedPage { api: 1, ..RetainedPage::default() };
         for _ in 0..PAGES_MAX {
             let page = query.clone();

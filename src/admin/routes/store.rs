@@ -64,6 +64,7 @@ impl StoreRoutes {
         tokio::task::spawn_blocking(move || {
             let done = work(&routes.tools);
             let mut job = routes.job();
+            debug_assert!(job.running, "only the running job ends itself");
             job.running = false;
             match done {
                 Ok(result) => job.result = Some(result),

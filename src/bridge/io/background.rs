@@ -242,6 +242,7 @@ impl Background {
 
     fn poll_probe(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
         let (prober, result) = ready!(poll_done(&mut self.probing, cx));
+        debug_assert!(self.prober.is_none(), "a running health check owns the only health checker");
         let prober = self.prober.insert(prober);
         Poll::Ready(Progress::Probed {
             error: result.err().map(|error| (error.cause(), error.to_string())),

@@ -117,6 +117,10 @@ impl Failback {
     }
 
     pub fn next_deadline(&self) -> Option<Mono> {
+        debug_assert!(
+            self.phase != Phase::Asking || self.leave_by.is_some(),
+            "the wait for the PINGRESP has a deadline"
+        );
         match self.phase {
             Phase::InUse | Phase::TestingLogin if self.running.is_some() => None,
             Phase::InUse | Phase::TestingLogin => Some(self.probe_at),

@@ -87,6 +87,10 @@ impl Watched {
         match &mut self.wanted {
             Wanted::Unknown => false,
             Wanted::Many(subscriptions) => {
+                debug_assert!(
+                    *subscriptions > WANTED_MAX / 2,
+                    "few filters are listed, and not only counted"
+                );
                 *subscriptions = subscriptions.saturating_sub(1);
                 // List the filters again only at half of the bound, so that one subscription more or less does
                 // not change the report each time.

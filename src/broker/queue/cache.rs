@@ -118,7 +118,7 @@ impl MemoryBudget {
 
     /// Releases `bytes` that [`add`](Self::add) has charged.
     pub fn sub(&mut self, bytes: usize, volatile: bool) {
-        assert!(self.used >= bytes, "memory is released once");
+        assert!(self.used >= bytes, "I5: memory is released once");
         self.used -= bytes;
         if volatile {
             assert!(self.volatile >= bytes, "memory of a volatile queue is released once");
@@ -245,7 +245,7 @@ impl MemoryBudget {
 
     /// Releases memory that [`reserve`](Self::reserve) has reserved.
     pub(crate) fn unreserve(&mut self, bytes: usize) {
-        assert!(self.reserved >= bytes, "a reservation is released once");
+        assert!(self.reserved >= bytes, "I5: a reservation is released once");
         self.reserved -= bytes;
     }
 
@@ -304,7 +304,7 @@ impl Cache {
     }
 
     pub(super) fn push_back(&mut self, entry: Entry, budget: &mut MemoryBudget, volatile: bool) {
-        assert!(self.back().is_none_or(|last| last.seq < entry.seq), "a window is in order");
+        assert!(self.back().is_none_or(|last| last.seq < entry.seq), "I2: a window is in order");
         self.memory += budget.enter(&entry, volatile);
         self.entries.push_back(entry);
     }
@@ -312,7 +312,10 @@ impl Cache {
     /// Puts an entry back where its number belongs.
     pub(super) fn insert(&mut self, entry: Entry, budget: &mut MemoryBudget, volatile: bool) {
         let at = self.entries.partition_point(|other| other.seq < entry.seq);
-        assert!(self.entries.get(at).is_none_or(|other| other.seq != entry.seq), "an entry comes back once");
+        assert!(
+            self.entries.get(at).is_none_or(|other| other.seq != entry.seq),
+            "I6: an entry comes back once"
+        );
         self.memory += budget.enter(&entry, volatile);
         self.entries.insert(at, entry);
     }

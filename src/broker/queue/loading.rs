@@ -80,6 +80,7 @@ impl Queue {
             self.end_page_request();
             return true;
         }
+        debug_assert!(from == self.loaded_to, "I2: a page that is not stale begins at the load cursor");
         assert!(page.next > from && page.next <= self.tail, "a page moves the cursor on, within the queue");
         let mut next = page.next;
         let mut added = 0;

@@ -26,7 +26,7 @@ impl Queue {
             all.push(entry);
         }
         all.sort_by_key(|entry| entry.seq);
-        assert!(all.len() as u64 + unstored == self.messages, "nothing is forgotten");
+        assert!(all.len() as u64 + unstored == self.messages, "I6: nothing is forgotten");
         self.id = Some(id);
         self.scratch = scratch;
         self.spills = self.spills.wrapping_add(1);
@@ -69,6 +69,7 @@ impl Queue {
     /// Puts a renumbered message back after [`spill_to_disk`](Self::spill_to_disk): into the cache, unless it is
     /// in flight to a consumer.
     pub(crate) fn readmit(&mut self, entry: Entry, held: bool, at: CommitPoint, budget: &mut MemoryBudget) {
+        debug_assert!(entry.seq < self.loaded_to, "I2: a readmitted message has one of the new numbers");
         self.marks.enqueue(entry.seq, at);
         if held {
             self.handed_to = self.handed_to.max(entry.seq + 1);

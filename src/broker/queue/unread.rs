@@ -78,7 +78,7 @@ impl Queue {
         let UnreadRun { range, bytes } = run;
         let id = self.id.expect("only a stored queue has unread messages");
         let count = range.end - range.start;
-        assert!(self.loaded_to <= range.start && count <= self.messages, "a message leaves a queue once");
+        assert!(self.loaded_to <= range.start && count <= self.messages, "I6: a message leaves a queue once");
         self.messages -= count;
         self.bytes = if self.messages == 0 { 0 } else { self.bytes.saturating_sub(bytes) };
         self.counters.purged(count);

@@ -55,6 +55,7 @@ impl Rows {
     }
 
     pub(super) fn reserve(&mut self, room: Growth) {
+        debug_assert!(room.topics >= 0 && room.bytes >= 0, "the reserved room is never negative");
         self.values.reserved = room;
     }
 

@@ -187,6 +187,11 @@ impl Cache {
                 self.seen = vec![0; 2 * self.half_entries_max];
             }
         }
+        debug_assert!(
+            self.young.entries.len() < self.half_entries_max
+                && self.young.bytes + entry.bytes as usize <= self.half_bytes_max,
+            "I5: each half of the route cache stays within its limits"
+        );
         self.young.bytes += entry.bytes as usize;
         let hasher = &self.hasher;
         self.young.entries.insert_unique(hash, entry, |entry| hasher.hash_one(&*entry.topic));

@@ -64,6 +64,10 @@ impl Outgoing<'_> {
             .as_ref()
             .map_or((None, 0), |redelivery_copy| (redelivery_copy.consumer, redelivery_copy.redeliveries));
         let duplicate = resent.is_some() || repeated || redeliveries > 0;
+        debug_assert!(
+            !has_row || resent.as_ref().is_some_and(|slot| slot.has_row) || !journal.is_durable(after),
+            "I8: a QoS 2 delivery waits until its new row is durable"
+        );
         let size = message.size();
         session.inflight.insert(Slot {
             id,

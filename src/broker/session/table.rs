@@ -38,6 +38,7 @@ impl Sessions {
         request: &ConnectRequest,
         limits: &BrokerConfig,
     ) {
+        debug_assert!(!self.by_conn.contains_key(&conn), "a connection has at most one session");
         self.table[key].connect(conn, request, limits);
         self.by_conn.insert(conn, key);
     }

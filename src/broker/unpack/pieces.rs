@@ -363,6 +363,10 @@ impl Incomplete {
         dispatcher.journal.enqueue(stored(bytes), Targets::from_elem(target, 1));
         // Append to the cache unless it is still loading, in which case a later page brings these bytes.
         if let Some(cache) = self.cache.as_mut().filter(|cache| !cache.is_loading) {
+            debug_assert!(
+                cache.bytes.len() + bytes.len() == self.len,
+                "a loaded cache has all stored pieces"
+            );
             cache.bytes.extend_from_slice(bytes);
         }
     }

@@ -59,6 +59,10 @@ impl Unpack {
         pack: Pack,
         sequence: Sequence,
     ) -> Result<Outcome, Unacknowledged> {
+        debug_assert!(
+            self.streams.turn(arrival.message.topic(), sequence) == Turn::Next,
+            "I3: the packs of a stream are unpacked in order"
+        );
         let head = pack.head.clone();
         let total = pack.entries.len();
         let is_offered_again =

@@ -164,6 +164,10 @@ impl Checker {
     }
 
     pub fn tally(&self) -> Tally {
+        debug_assert!(
+            self.unsettled <= self.acknowledged && self.acknowledged.max(self.arrived) <= self.published,
+            "only published messages are acknowledged or arrive, and only acknowledged ones are missing"
+        );
         Tally {
             published: self.published,
             acknowledged: self.acknowledged,

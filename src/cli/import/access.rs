@@ -74,6 +74,7 @@ impl Policy {
         by_certificate: bool,
         table: &mut Table,
     ) -> Result<(), ListenerError> {
+        debug_assert!(index < self.listeners.len(), "each listener of the mosquitto.conf has login settings");
         let policy = self.listeners.get(index).cloned().unwrap_or_default();
         if let Some(why) = policy.conflict {
             return Err(why.into());

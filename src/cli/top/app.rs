@@ -322,6 +322,7 @@ impl App {
         let height = |rows: &[Row]| rows.iter().map(|row| 1 + remark(row).lines().count()).sum::<usize>();
         let first = (0..chosen).find(|first| height(&rows[*first..=chosen]) <= lines_max).unwrap_or(chosen);
         for (at, row) in rows.iter().enumerate().skip(first).take(rows_max) {
+            debug_assert!(row.cells.len() == columns.len(), "a row has one cell for each column of its view");
             let text = line(columns, &fitting, |at| &row.cells[at].text);
             lines.push(Line { text, style: if at == chosen { Style::Reverse } else { Style::Plain } });
             lines

@@ -51,6 +51,7 @@ impl StoresServerSessions for SessionCache {
         {
             sessions.remove(&oldest);
         }
+        debug_assert!(sessions.by_age.len() == sessions.by_key.len(), "each TLS session is in both tables");
         true
     }
 

@@ -100,6 +100,7 @@ impl Probe {
             };
             stack.push(value);
         }
+        debug_assert!(stack.len() == 1, "the steps form one condition");
         stack.pop().is_none_or(|(is_true, _)| is_true)
     }
 

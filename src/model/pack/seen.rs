@@ -198,6 +198,11 @@ impl Seen {
             self.memory_bytes += memory(&blocks);
             self.topics.insert(topic.clone(), blocks);
         }
+        debug_assert!(
+            self.ranks.len() == self.topics.len(),
+            "each topic has one place in the eviction order"
+        );
+        debug_assert!(!self.topics.is_empty() || self.memory_bytes == 0, "an empty set counts no memory");
         result
     }
 }

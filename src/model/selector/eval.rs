@@ -35,6 +35,7 @@ pub(super) fn truth(program: &[Op], fields: &impl Fields) -> Truth {
 }
 
 fn pop<'a>(stack: &mut Stack<'a>) -> Value<'a> {
+    debug_assert!(!stack.is_empty(), "the parser gives each step its operands");
     stack.pop().unwrap_or(Value::Null)
 }
 

@@ -241,6 +241,7 @@ impl Parser<'_> {
             return Err(Fault { at, what: "this ( has no matching )" });
         }
         let whole = self.pop_operand();
+        debug_assert!(self.operands.is_empty(), "the program leaves one value on its stack");
         condition(whole)
     }
 

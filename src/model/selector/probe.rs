@@ -64,6 +64,7 @@ struct Builder<'a> {
 
 impl<'a> Builder<'a> {
     fn pop(&mut self) -> Operand<'a> {
+        debug_assert!(!self.stack.is_empty(), "the parser gives each step its operands");
         self.stack.pop().unwrap_or(Operand::Opaque)
     }
 

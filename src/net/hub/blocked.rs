@@ -196,6 +196,7 @@ impl BlockedCommands {
 
     /// The position of the next command to retry for room. A round continues where the previous one stopped.
     pub(super) fn next_for_room(&mut self) -> usize {
+        debug_assert!(self.untried <= self.for_room, "a round retries only commands that wait for room");
         self.untried -= 1;
         if self.next >= self.for_room {
             self.next = 0;

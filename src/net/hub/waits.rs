@@ -120,6 +120,7 @@ impl Hub {
         reason: WaitReason,
         now: Now,
     ) {
+        debug_assert!(!self.slots[key].blocked, "a connection has one blocked command or one pause");
         self.slots[key].blocked = true;
         self.buffers.note_blocked(&mut self.slots, key, memory(&command), &reason, now.mono);
         self.blocked.add(self.slots[key].id, command, bytes, reason, self.broker.room_made());
@@ -146,6 +147,7 @@ impl Hub {
     #[inline(never)]
     pub(super) fn pause(&mut self, key: usize) {
         let slot = &mut self.slots[key];
+        debug_assert!(!slot.blocked, "a connection has one blocked command or one pause");
         slot.blocked = true;
         slot.input.expect(0);
         self.paused.add(slot.id, self.broker.write_at_once());

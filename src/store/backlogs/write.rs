@@ -118,6 +118,10 @@ impl FilePlan {
                 hot.put_back_sweeps(&plan);
             }
             if !plan.entries.is_empty() {
+                debug_assert!(
+                    snapshot.queues[at].entries.is_empty(),
+                    "a queue's new messages go to one file"
+                );
                 snapshot.queues[at].entries = plan.entries;
             }
         }
@@ -131,6 +135,10 @@ impl FilePlan {
         written: &Written,
         packed: Vec<Option<Packed>>,
     ) {
+        debug_assert!(
+            written.queues.len() == self.queues.len() && packed.len() == self.queues.len(),
+            "I10: the main file refers only to queues that the backlog file has committed"
+        );
         let whose = self.queues.iter().zip(&self.whose).zip(written.queues.iter().zip(packed));
         for ((plan, (at, _)), (done, packed)) in whose {
             let whole = &mut snapshot.queues[*at];

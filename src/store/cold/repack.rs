@@ -195,6 +195,7 @@ impl Tables<'_> {
         while !repack.entries.is_empty() {
             self.write_one(repack, written)?;
         }
+        debug_assert!(repack.bytes == 0, "I4: the byte count covers exactly the entries left to rewrite");
         Ok(())
     }
 

@@ -76,6 +76,7 @@ pub(crate) fn write_checkpoint(
     snapshot: &Snapshot,
     found: &LentFilters<'_>,
 ) -> Result<Written, StoreError> {
+    debug_assert!(snapshot.point.lsn >= before.lsn, "a checkpoint never stands before the previous one");
     let database = cold.access()?;
     cold.region().check_system_tables()?;
     cold.region().begin_commit();

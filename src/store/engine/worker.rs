@@ -172,6 +172,10 @@ impl Worker {
             }
 
             urgent |= is_batch_urgent;
+            debug_assert!(
+                self.shared.counters.pending_bytes.load(Ordering::Relaxed) >= memory,
+                "I4: a batch counts as pending until it is staged"
+            );
             self.shared.counters.pending_bytes.fetch_sub(memory, Ordering::Relaxed);
         }
         Ok((false, urgent))

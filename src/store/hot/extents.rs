@@ -72,6 +72,10 @@ impl Extents {
 
     /// Adopts the appends to `more`, which [`continued`](Self::continued) has made from this list.
     pub fn join(&mut self, more: Self) {
+        debug_assert!(
+            more.start <= self.extents_end() && self.end <= more.end,
+            "the appended extents continue this list without a gap"
+        );
         if more.start < self.extents_end() {
             self.extents.pop_back();
         }

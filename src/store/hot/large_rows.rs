@@ -54,6 +54,10 @@ impl LargeRows {
         let old = if new == 0 { self.lengths.remove(&hash) } else { self.lengths.insert(hash, new) };
         let old = old.unwrap_or(0);
         self.bytes = self.bytes + u64::from(new) - u64::from(old);
+        debug_assert!(
+            self.lengths.is_empty() == (self.bytes == 0),
+            "I4: the sum covers exactly the large rows"
+        );
         self.has_shortened |= is_much_shorter(length, old as usize);
     }
 

@@ -61,6 +61,7 @@ impl Leftovers {
     /// The checkpoint is durable, and so many of the messages that it has moved are still `unsettled`. The
     /// others were settled while they counted as hot, so nobody has counted their bytes in the cold tier.
     pub(super) fn finish(&mut self, unsettled: u64) {
+        debug_assert!(unsettled <= self.moving, "I4: only messages that the checkpoint wrote become cold");
         if unsettled < self.moving {
             *self = Self::default();
         }

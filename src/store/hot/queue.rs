@@ -153,6 +153,10 @@ impl HotQueue {
         if seq > self.tail {
             self.skip_to(seq, lsn)?;
         }
+        debug_assert!(
+            self.entries.back().is_none_or(|last| last.lsn <= lsn),
+            "a queue's entries are in the order of their WAL records"
+        );
         let settled = self.is_settled(seq);
         self.tail = seq + 1;
         if !settled {
@@ -354,6 +358,10 @@ impl HotQueue {
     }
 
     fn drop_below_floor(&mut self) {
+        debug_assert!(
+            self.hot_first + self.entries.len() as u64 == self.tail,
+            "I2: each sequence number from `hot_first` up to the tail has exactly one entry"
+        );
         while self.hot_first < self.floor && self.entries.pop_front().is_some() {
             self.hot_first += 1;
         }

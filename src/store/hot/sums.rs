@@ -35,6 +35,10 @@ impl Sums {
 
     /// Updates the totals after a change of `queue`, whose own totals were `before`.
     pub fn change(&mut self, before: Self, queue: &HotQueue) {
+        debug_assert!(
+            before.live_bytes <= self.live_bytes && before.places <= self.places,
+            "I4: the totals include the bytes and entries of each queue"
+        );
         let after = Self::of(queue);
         self.live_bytes = self.live_bytes + after.live_bytes - before.live_bytes;
         self.padding_bytes = self.padding_bytes + after.padding_bytes - before.padding_bytes;

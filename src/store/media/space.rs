@@ -553,6 +553,7 @@ impl Space {
     }
 
     fn grow_ballast(&self, state: &mut State, to: u64) {
+        debug_assert!(state.held < to && to <= self.ballast_bytes(), "the ballast grows within its range");
         let at = self.spare_pages.end + state.held;
         let bytes = to - state.held;
         match self.media.reserve(at, bytes) {

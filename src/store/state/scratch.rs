@@ -107,6 +107,10 @@ impl Scratch {
     /// Bytes of the extents that queues own.
     pub(crate) fn bytes_in_use(&self) -> u64 {
         let Extents { count, free, empty, resting, .. } = &*self.extents();
+        debug_assert!(
+            free.len() + empty.len() + resting.len() <= *count as usize,
+            "no extent is freed twice"
+        );
         u64::from(*count).saturating_sub((free.len() + empty.len() + resting.len()) as u64) * EXTENT_BYTES
     }
 
@@ -141,6 +145,7 @@ impl Scratch {
 
     /// Prevents the reuse of extents until the guard is dropped.
     pub fn reading(&self) -> Reading<'_> {
+        debug_assert!(!self.extents().reading, "one page is read at a time");
         self.extents().reading = true;
         Reading(self)
     }

@@ -22,6 +22,7 @@ pub(crate) const fn variable_len(value: u32) -> usize {
 /// Appends a variable byte integer; `value` is at most [`VARIABLE_BYTE_INTEGER_MAX`].
 #[inline]
 pub(crate) fn variable(out: &mut Vec<u8>, mut value: u32) {
+    debug_assert!(value <= VARIABLE_BYTE_INTEGER_MAX, "a variable byte integer has at most four bytes");
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;

@@ -142,6 +142,7 @@ impl InboundIds {
 
     #[inline]
     fn insert(&mut self, id: PacketId, qos: Qos) {
+        debug_assert!(self.table.get(id).is_none(), "a new message has an unused identifier");
         let stage = if qos == Qos::ExactlyOnce { PENDING_2 } else { PENDING_1 };
         self.table.set(id, stage | COUNTED);
         self.in_flight += 1;
@@ -149,6 +150,10 @@ impl InboundIds {
 
     fn insert_beside(&mut self, id: PacketId) {
         if let Some(state) = self.table.get(id) {
+            debug_assert!(
+                state & (STAGE | BESIDE) == AWAIT_RELEASE,
+                "one QoS 1 message at most shares the identifier of an unreleased one"
+            );
             self.table.set(id, state | BESIDE);
             self.in_flight += 1;
         }

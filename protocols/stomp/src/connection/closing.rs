@@ -58,6 +58,7 @@ impl Connection {
         versions: Option<&str>,
         now: u64,
     ) {
+        debug_assert!(self.books.last_words.is_none(), "a connection gets one ERROR at most");
         let mut error = Vec::new();
         if self.write_error(&mut error, failure, receipt, versions).is_err() {
             // Fall back to a generic ERROR: only the caller's texts can fail to encode, not the receipt.

@@ -76,6 +76,7 @@ impl Receipts {
         let entry = self.queue.pop_front()?;
         self.bytes -= entry.id.len();
         self.first += 1;
+        debug_assert!(!self.queue.is_empty() || self.bytes == 0, "an empty queue counts no bytes");
         if self.queue.is_empty() && self.queue.capacity() > IDLE_CAPACITY_MAX {
             self.queue = VecDeque::new();
         }

@@ -59,6 +59,7 @@ impl Sample {
 
     /// Takes the last `millis` off, with their share of the counts.
     fn split_off(&mut self, millis: u32) -> Self {
+        debug_assert!(millis <= self.millis, "the part is no longer than the sample");
         let whole = u64::from(self.millis);
         let take = |count: &mut u32| {
             let share = (u64::from(*count) * u64::from(millis)).checked_div(whole);

@@ -114,6 +114,10 @@ impl Hours {
     }
 
     fn add(&mut self, hour: Hour) {
+        debug_assert!(
+            self.known.back().is_none_or(|last| last.number <= hour.number),
+            "hours are added in chronological order"
+        );
         while let Some(last) = self.known.back().copied().filter(|last| last.number + 1 < hour.number) {
             self.known.push_back(last.without_record(last.number + 1));
             self.bound();

@@ -81,6 +81,7 @@ impl Published {
 impl Change {
     /// Messages a second; negative if the backlog shrinks.
     pub(crate) fn per_s(self) -> f64 {
+        debug_assert!(self.millis > 0, "a change spans some time");
         (self.now as f64 - self.before as f64) * 1000.0 / self.millis as f64
     }
 

@@ -153,6 +153,7 @@ impl Uplink {
         }
         self.counted = counts;
         self.latest.at = now;
+        debug_assert!(self.volumes.len() <= VOLUMES_MAX, "the hourly byte counts stay within their bound");
         if self.volumes.back().is_none_or(|last| now.saturating_sub(last.at) >= HOUR_MILLIS) {
             if self.volumes.len() == VOLUMES_MAX {
                 self.volumes.pop_front();

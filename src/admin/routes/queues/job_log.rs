@@ -77,6 +77,7 @@ impl JobLog {
         {
             info!("{line}");
         }
+        debug_assert!(jobs.running.len() <= JOBS_MAX, "a step adds at most one job");
         if !jobs.running.is_empty() && !jobs.has_sweeper {
             jobs.has_sweeper = true;
             tokio::spawn(self.clone().sweep());
@@ -89,6 +90,7 @@ impl JobLog {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
             let mut jobs = self.jobs();
+            debug_assert!(jobs.has_sweeper, "only the one sweeper clears its flag");
             for line in jobs.end_idle(Instant::now()) {
                 info!("{line}");
             }

@@ -62,6 +62,7 @@ impl Packer {
     /// Whether `subscriber_wait` has time left, so that the messages of a pack stay queued if it gets PUBACK
     /// 0x10 (no subscriber). Only for packs without receipts.
     pub(in crate::link) fn holds_unrouted(&self, now: Mono) -> bool {
+        debug_assert!(self.receipts.is_none(), "with receipts, a pack waits for its receipt instead");
         self.unrouted_at(now).until > now
     }
 

@@ -200,6 +200,11 @@ impl PackQueue {
     }
 
     pub(super) fn send(&mut self, pack: SentPack) {
+        debug_assert!(
+            self.offset() == 0 || pack.messages <= 1,
+            "I3: a partly sent message is completed first"
+        );
+        debug_assert!(pack.offset == 0 || pack.messages == 0, "I1: only its final piece completes a message");
         let members = self.members.range(self.sent_members..self.sent_members + pack.messages);
         self.unsent_bytes -= members.map(|member| member.message.size() as usize).sum::<usize>();
         self.sent_members += pack.messages;
@@ -323,6 +328,7 @@ impl PackQueue {
 
     /// Removes the QoS 0 messages that are only in memory. No pack may be in flight.
     pub(super) fn take_unqueued(&mut self) -> Vec<Member> {
+        debug_assert!(self.sent.is_empty() && self.sent_members == 0, "I6: all packs are recalled first");
         let mut taken = Vec::new();
         let mut index = 0;
         while self.unqueued_messages > 0

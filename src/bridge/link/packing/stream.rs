@@ -107,6 +107,10 @@ impl Stream {
     /// under a new ID, so that the unpacker sees no missing number.
     pub(super) fn next(&mut self, in_flight: usize) -> Sequence {
         if !self.is_whole(in_flight) {
+            debug_assert!(
+                in_flight == 0,
+                "I3: the numbering restarts only when no earlier pack is in flight"
+            );
             let lag_millis = self.lag_millis;
             let stall = self.stall;
             let threshold = (self.window / 2).max(2);
@@ -137,6 +141,7 @@ impl Stream {
         // Subtract one round trip from the receipt's lag: with Nagle's algorithm, as in Mosquitto, a receipt
         // waits for TCP's ACK of the PUBACK, which is no sign of a busy unpacker.
         let late_millis = lag_millis.saturating_sub(accepted_at.millis_since(sent_at));
+        debug_assert!(self.taken < self.sent, "I1: a receipt confirms only a pack that was sent");
         self.taken += 1;
         self.progress_at = now;
         self.early_retry_at = None;

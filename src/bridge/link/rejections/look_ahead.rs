@@ -59,6 +59,7 @@ impl LookAhead {
     /// Empties the window but leaves its messages queued at the local broker, which then delivers the ones
     /// behind them. That tests whether the central broker accepts any others.
     pub(super) fn bypass_window(&mut self, window: &mut Window, actions: &mut VecDeque<Action>, now: Mono) {
+        debug_assert!(window.in_flight() == 0, "I6: no message in flight is left to be delivered again");
         let mut skips_topics = matches!(self.phase, Phase::Looking { skips_topics: true, .. });
         for entry in window.take_all() {
             let message = entry.message();

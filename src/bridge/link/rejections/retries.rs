@@ -25,6 +25,10 @@ impl Rejections {
     /// failed although a later one was accepted.
     #[inline]
     pub(crate) fn idle(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> Clearance {
+        debug_assert!(
+            window.in_flight() == 0,
+            "suspended messages are retried only when nothing is in flight"
+        );
         let accepted_in_a_row = std::mem::take(&mut self.accepted_in_a_row);
         if window.quarantined() == 0 && !self.has_deferred(window) {
             return Clearance::OnEvent;

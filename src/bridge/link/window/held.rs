@@ -28,6 +28,10 @@ impl Window {
     /// Queues the held deliveries for sending. Call [`hold_low`](Self::hold_low) first, so that no newer one is
     /// ahead of them.
     pub(crate) fn release_low(&mut self) {
+        debug_assert!(
+            self.waiting[Priority::Low as usize] <= 1,
+            "I3: at most a placeholder is ahead of them"
+        );
         for entry in std::mem::take(&mut self.held) {
             self.push(entry);
         }

@@ -10,6 +10,7 @@ impl Window {
     /// tag, and adds its size to the bytes in flight.
     pub(crate) fn fill_placeholder(&mut self, tag: Tag, pack: Message) {
         let Some(entry) = self.sent_mut(tag) else { return };
+        debug_assert!(entry.is_pack && entry.message.payload().is_empty(), "I6: a pack replaces no delivery");
         let added = u64::from(pack.size() - entry.message.size());
         entry.flight.bytes += added;
         entry.message = pack;

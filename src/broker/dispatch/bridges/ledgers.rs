@@ -31,6 +31,7 @@ impl Ledgers {
     /// Starts a ledger in the new queue of the session `client_id`, if that session belongs to a bridge.
     pub(crate) fn open(&mut self, client_id: &str, key: QueueKey, queue: &mut Queue) {
         let Some(bridge) = bridge_name(client_id) else { return };
+        debug_assert!(queue.ledger().is_none(), "I11: a queue's ledger is opened once");
         queue.open_ledger();
         self.0.entry(bridge.into()).or_default().open.push(key);
     }
@@ -40,6 +41,7 @@ impl Ledgers {
     pub(crate) fn close(&mut self, key: QueueKey, queue: &mut Queue) {
         let rest = if queue.is_volatile() { Outflow::Dropped(DropCause::NoRule) } else { Outflow::Purged };
         let Some(ledger) = queue.close_ledger(rest) else { return };
+        debug_assert!(ledger.balances(0), "I11: all that has entered a removed queue has left it");
         let has_room = self.0.values().filter(|queues| queues.open.is_empty()).count() < REMOVED_MAX;
         self.0.retain(|_, queues| {
             let Some(at) = queues.open.iter().position(|open| *open == key) else { return true };

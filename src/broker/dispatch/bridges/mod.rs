@@ -117,6 +117,10 @@ impl Dispatcher {
             queue.unqueued_left_with(Outflow::Dropped(cause), 1, message);
             return true;
         }
+        debug_assert!(
+            queue.ledger().is_some_and(|(_, waiting)| waiting > queue.messages()),
+            "I11: a QoS 0 message counts as waiting until its bridge reports on it"
+        );
         match self.retained.defer_qos0(session, message, options.retain, &self.journal) {
             None => return false,
             Some(Deferral::Dropped) => {

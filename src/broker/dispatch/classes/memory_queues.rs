@@ -135,7 +135,12 @@ impl Dispatcher {
     /// Delivers the first message of a queue for `memory` topics. The session keeps a copy until the message
     /// is acknowledged or returns to the queue.
     fn hand_out_in_memory(&mut self, session: SessionKey, key: QueueKey) {
+        debug_assert!(self.queues[key].is_volatile(), "a queue for memory topics is never written");
         let queue = self.queues.reference(key);
+        debug_assert!(
+            !self.sessions[session].has_older_first(&self.queues),
+            "I3: messages stored under earlier topic rules leave first"
+        );
         let handed_to = self.queues[key].handed_to();
         let Some(Entry { seq, message, options }) = self.queues[key].hand_out_matched(&mut self.budget)
         else {

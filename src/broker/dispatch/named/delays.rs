@@ -81,6 +81,7 @@ impl Delays {
         timers: &mut Timers,
         budget: &mut MemoryBudget,
     ) {
+        debug_assert!(!self.contains(key, seq), "I6: a message is delayed once");
         let bytes = memory(&redelivery_copy);
         budget.add_unsettled(bytes);
         self.bytes += bytes;

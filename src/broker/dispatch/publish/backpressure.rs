@@ -217,6 +217,15 @@ impl Dispatcher {
                 receivers.other.get_or_insert(key);
             }
         }
+        debug_assert!(
+            receivers.behind.is_none_or(|key| {
+                let queue = &self.queues[key];
+                key != self.sessions[publisher].queue()
+                    && queue.flow.state != ConsumerState::Lags
+                    && owners.has_client(queue)
+            }),
+            "I9: no publisher waits for itself, a bridge, or a consumer that is offline or lags"
+        );
         self.flow.wait_for(publisher, receivers, &mut self.queues, now)
     }
 

@@ -265,6 +265,7 @@ impl FlowControl {
         if self.check_at.is_none_or(|at| at > now) {
             return;
         }
+        debug_assert!(self.awaited <= self.list.len(), "I9: each queue that publishers wait for is checked");
         self.changes += 1;
         let mut list = std::mem::take(&mut self.list);
         let mut has_given_up = false;

@@ -53,6 +53,10 @@ impl PendingQos0 {
     #[inline]
     pub(crate) fn forget_durable(&mut self, journal: &Journal) -> bool {
         let before = self.list.len();
+        debug_assert!(
+            before > 0 || self.bytes == 0,
+            "I5: QoS 0 messages are delayed only behind a pending commit"
+        );
         if before == 0 {
             return false;
         }
@@ -123,6 +127,10 @@ impl Dispatcher {
         key: SessionKey,
         now: Now,
     ) -> Result<Distributed, Rejection> {
+        debug_assert!(
+            self.qos0_order.leaves_at().is_none(),
+            "I3: one message's delay does not pass to the next"
+        );
         let origin = self.origin_of(key);
         if !self.qos0_order.concerns(message) {
             return self.distribute(message, topic, origin, now);

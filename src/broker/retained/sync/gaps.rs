@@ -248,6 +248,7 @@ impl Gaps {
         journal: &mut Journal,
         mut keep: impl FnMut(CentralId, &str, &Gap) -> bool,
     ) {
+        debug_assert!(journal.atomic_step().is_none(), "the store may split these deletions between records");
         for (id, central) in &mut self.centrals {
             central.gaps.retain(|topic, gap| {
                 if keep(*id, topic, gap) {

@@ -97,6 +97,10 @@ impl Import {
     /// Sends the pending lines. The gateway stops at a message that it cannot take, and gives the reason only
     /// if that is the first of a request. So the rest is sent again.
     fn flush(&mut self) -> anyhow::Result<()> {
+        debug_assert!(
+            self.done + self.pending.len() as u64 <= self.read,
+            "imported and pending messages have all been read from the input"
+        );
         while let Some(&(first, _)) = self.pending.first() {
             let text: String = self.pending.iter().flat_map(|(_, line)| [line, "\n"]).collect();
             let posted = client::post_text(&self.socket, &self.path, &text);

@@ -34,6 +34,7 @@ impl Prompt {
 
     /// Asks a yes-or-no question. Call it only if [`Self::is_interactive`].
     pub(crate) fn confirm(&self, question: &str, default: bool) -> anyhow::Result<bool> {
+        debug_assert!(!self.yes, "a confirmation is asked only in an interactive run, never with --yes");
         let check = |answer: &str| yes_or_no(answer).map(drop).context("answer yes or no");
         let answer = self.text(question, "a flag", None, if default { "yes" } else { "no" }, &check)?;
         Ok(yes_or_no(&answer) == Some(true))

@@ -89,6 +89,10 @@ impl Reservations {
 
     pub(super) fn set_unallocated(&mut self, id: ConnId, bytes: usize) {
         if let Some(reservation) = self.granted.get_mut(&id) {
+            debug_assert!(
+                bytes <= reservation.bytes,
+                "I5: the unallocated bytes are a part of the reservation"
+            );
             self.unallocated = self.unallocated - reservation.unallocated as u64 + bytes as u64;
             reservation.unallocated = bytes;
         }
@@ -113,6 +117,7 @@ impl Reservations {
     }
 
     pub(super) fn grant(&mut self, id: ConnId, bytes: usize, arrived: usize, now: Mono) {
+        debug_assert!(!self.granted.contains_key(&id), "I5: a connection has at most one reservation");
         self.bytes += bytes as u64;
         let stage = Stage::Arriving;
         let reservation = Reservation { bytes, arrived, unallocated: 0, granted: now, heard: now, stage };

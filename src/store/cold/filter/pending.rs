@@ -122,6 +122,10 @@ impl LentFilters<'_> {
     /// `is_last`: this may be the last checkpoint. Once it is durable, [`forget`](Self::forget) must follow.
     pub fn join(&self, made: Vec<PendingFilter>, is_last: bool) -> Vec<PendingFilter> {
         let mut waiting = self.0.lock();
+        debug_assert!(
+            waiting.filters.is_empty() == (waiting.bytes == 0),
+            "I4: the byte count covers exactly the pending filters"
+        );
         let bytes = waiting.bytes + made.iter().map(PendingFilter::size).sum::<usize>();
         if !is_last && !waiting.has_read && bytes < WORTH_BYTES {
             for pending in made {

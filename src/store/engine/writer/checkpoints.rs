@@ -40,6 +40,10 @@ impl Writer {
         if self.is_checkpointing || self.staged.is_some() {
             return None;
         }
+        debug_assert!(
+            self.encoder.is_empty() || self.shared.has_failed(),
+            "a snapshot has no unwritten record"
+        );
         let snapshot = if self.has_unlogged() {
             self.snapshot_unlogged()?
         } else {
@@ -48,6 +52,14 @@ impl Writer {
             hot.snapshot(point, packing)
         };
 
+        debug_assert!(
+            (self.wal.tail()..=self.wal.head()).contains(&snapshot.point.lsn),
+            "a checkpoint stands inside the WAL"
+        );
+        debug_assert!(
+            snapshot.packing.is_none() || snapshot.point.lsn == self.wal.head(),
+            "a checkpoint that repacks stands at the WAL's head, so that no settlement is replayed"
+        );
         self.is_checkpointing = true;
         self.is_repacking = snapshot.packing.is_some();
         Some(Snapshot { is_last: cause == Cause::Close, ..snapshot })
@@ -166,6 +178,7 @@ impl Writer {
 
     /// Applies the outcome of the running checkpoint, and frees the WAL up to its position if it succeeded.
     pub(crate) fn end_checkpoint(&mut self, outcome: Outcome) {
+        debug_assert!(self.is_checkpointing, "only a checkpoint that was started has an outcome");
         self.is_checkpointing = false;
         match outcome {
             Outcome::Done { point, again } => {

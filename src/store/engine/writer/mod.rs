@@ -320,12 +320,17 @@ impl Writer {
         let counters = self.shared.counters.clone();
 
         if !self.encoder.is_empty() {
+            debug_assert!(!self.has_unlogged(), "no record follows an unlogged batch before its checkpoint");
             let shared = &self.shared;
             let backlogs = &self.backlogs;
             let written = self.wal.append(&mut self.encoder, || backlogs.wait_for_space(shared));
             let bytes = written.map_err(StoreError::io("write its write-ahead log"))?;
             add(&counters.ring_syncs, 1);
             add(&counters.ring_bytes, bytes);
+            debug_assert!(
+                self.wal.head() > self.shared.head.load(Ordering::Acquire),
+                "I7: a receipt follows only a record that was written and synced without an error"
+            );
             self.shared.head.store(self.wal.head(), Ordering::Release);
         }
         if self.scratch_bytes > 0 {

@@ -89,6 +89,10 @@ impl Writer {
             return Ok(None);
         }
 
+        debug_assert!(
+            self.unlogged.as_ref().is_some_and(|unlogged| unlogged.is_taken),
+            "I1: an unlogged batch gets its receipt only after a checkpoint that contains it"
+        );
         self.unlogged = None;
         self.shared.unlogged_bytes.store(0, Ordering::Relaxed);
         self.shared.head.store(self.wal.head(), Ordering::Release);

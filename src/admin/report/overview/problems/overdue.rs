@@ -12,6 +12,7 @@ const CODE: &str = "devices_overdue";
 
 /// Describes `overdue`, which has at least one device.
 pub(super) fn describe(overdue: &Overdue, now: u64) -> Diagnosis {
+    debug_assert!(overdue.count > 0, "at least one device is overdue");
     let diagnosis = if let [device] = &overdue.devices[..] {
         let why = format!("tidegate why {}", argument(&device.name, "NAME"));
         Diagnosis::new(CODE, Warn, DevicesOverdue, format!("The device {} is overdue", device.label()))

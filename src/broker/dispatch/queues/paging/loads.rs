@@ -105,6 +105,11 @@ impl Loads {
         scan: Option<ScanPage>,
         budget: &mut MemoryBudget,
     ) -> PageRequest {
+        debug_assert!(self.in_flight < LOADS_MAX, "I5: the pending reads are bounded");
+        debug_assert!(
+            budget.has_room(page.memory()) || (self.in_flight == 0 && page.messages_max == 1),
+            "I5: only a lone read of a single message may exceed the budget"
+        );
         budget.reserve(page.memory());
         self.in_flight += 1;
         if let Some((from, probe)) = &scan {
