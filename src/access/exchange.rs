@@ -2,7 +2,7 @@
 //!
 //! An unknown user, or one without SCRAM, gets a challenge too, with a salt derived from its name and a
 //! secret. The same hashes are computed for everybody, so neither responses nor timing reveal who exists.
-//! Bounds: those of the [`Gate`], which counts waiting logins and exchanges together.
+//! Bounds: those of the [`LoginGate`], which counts waiting logins and exchanges together.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use hashbrown::HashMap;
 use ring::hmac;
 use tidegate_model::Mono;
 
-use crate::logins::Gate;
+use crate::logins::LoginGate;
 use crate::scram::{self, BadExchange, ClientFirst, Exchange, NONCE_BYTES, Verifier};
-use crate::{AddressKey, AuthStart, Denied, Identity, Method};
+use crate::{AddressKey, AuthMethod, AuthStart, Identity, LoginDenial};
 
 /// The memory of an open exchange without its texts, in bytes.
 const ENTRY_BYTES: usize = size_of::<OpenExchange>() + size_of::<u64>();
@@ -29,14 +29,14 @@ pub(crate) struct OpenExchange {
 
 /// All clients that have been challenged and have not responded.
 #[derive(Debug, Default)]
-pub(crate) struct Exchanges {
+pub(crate) struct OpenExchanges {
     open: HashMap<u64, OpenExchange>,
     bytes: usize,
     /// The number of challenges so far, from which each nonce is derived, so that none is used twice.
     count: u64,
 }
 
-impl Exchanges {
+impl OpenExchanges {
     pub(crate) fn len(&self) -> usize {
         self.open.len()
     }
@@ -58,7 +58,7 @@ impl Exchanges {
     }
 }
 
-impl Gate {
+impl LoginGate {
     /// Starts extended authentication for the client `id`, which has no exchange in progress, and returns the
     /// challenge. Its connection holds `kept_bytes` meanwhile.
     ///
@@ -70,21 +70,21 @@ impl Gate {
         opening: &AuthStart,
         kept_bytes: usize,
         now: Mono,
-    ) -> Result<Vec<u8>, Denied> {
+    ) -> Result<Vec<u8>, LoginDenial> {
         let iterations = self.policy.users.as_ref().and_then(|users| users.scram_iterations());
         let (Some(users), Some(iterations)) = (&self.policy.users, iterations) else {
-            return Err(Denied::Method);
+            return Err(LoginDenial::Method);
         };
         if *opening.method != *scram::METHOD {
-            return Err(Denied::Method);
+            return Err(LoginDenial::Method);
         }
         if !self.limiter.allows(opening.address, now) {
-            return Err(Denied::TooManyFailures);
+            return Err(LoginDenial::TooManyFailures);
         }
-        let first = ClientFirst::parse(&opening.message).map_err(Denied::Exchange)?;
-        let user = first.user().map_err(Denied::Exchange)?;
+        let first = ClientFirst::parse(&opening.message).map_err(LoginDenial::Exchange)?;
+        let user = first.user().map_err(LoginDenial::Exchange)?;
         if opening.user.as_ref().is_some_and(|expected| **expected != *user) {
-            return Err(Denied::OtherUser);
+            return Err(LoginDenial::OtherUser);
         }
         let secret = users.decoy_secret().map(|secret| hmac::Key::new(hmac::HMAC_SHA256, secret));
         let decoy = Verifier::decoy(secret.as_ref().unwrap_or(&self.key), &user, iterations);
@@ -93,7 +93,7 @@ impl Gate {
         let challenge = exchange.challenge().to_vec();
         let bytes = ENTRY_BYTES + user.len() + exchange.kept_bytes() + kept_bytes;
         if !self.has_room(bytes) {
-            return Err(Denied::Busy);
+            return Err(LoginDenial::Busy);
         }
         let open = OpenExchange { user: user.into(), exchange, address: opening.address, bytes, since: now };
         self.exchanges.put(id, open);
@@ -107,7 +107,7 @@ impl Gate {
         id: u64,
         message: &[u8],
         now: Mono,
-    ) -> Option<Result<(Identity, Vec<u8>), Denied>> {
+    ) -> Option<Result<(Identity, Vec<u8>), LoginDenial>> {
         let OpenExchange { user, exchange, address, .. } = self.exchanges.take(id)?;
         let verifier = exchange.verifier().clone();
         let closed = exchange.close(message);
@@ -119,11 +119,11 @@ impl Gate {
         };
         Some(match closed {
             Ok(last) => {
-                Ok((Identity { user: Some(user), method: Method::Scram, ..Identity::default() }, last))
+                Ok((Identity { user: Some(user), method: AuthMethod::Scram, ..Identity::default() }, last))
             }
             Err(bad) => {
                 self.limiter.failed(address, now);
-                Err(Denied::Exchange(bad))
+                Err(LoginDenial::Exchange(bad))
             }
         })
     }
@@ -155,9 +155,9 @@ mod tests {
     use std::num::NonZeroU32;
 
     use super::*;
-    use crate::logins::{Policy, WAITING_MAX};
-    use crate::password::{SALT_BYTES, Stored};
-    use crate::scram::answer_to;
+    use crate::logins::{LoginPolicy, WAITING_MAX};
+    use crate::password::{PasswordHash, SALT_BYTES};
+    use crate::scram::client_response;
     use crate::users::Users;
 
     const DECOYS: &str = "$decoy$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n";
@@ -166,15 +166,15 @@ mod tests {
         Verifier::create(password, &[3; SALT_BYTES], NonZeroU32::new(4096).unwrap())
     }
 
-    fn policy(lines: &str) -> Policy {
+    fn policy(lines: &str) -> LoginPolicy {
         let users = Some(Arc::new(Users::parse(lines).unwrap()));
-        Policy { users, failures_per_minute: 2, ..Policy::default() }
+        LoginPolicy { users, failures_per_minute: 2, ..LoginPolicy::default() }
     }
 
-    fn gate() -> Gate {
-        let argon2 = Stored::create(b"right", &[3; SALT_BYTES]);
+    fn gate() -> LoginGate {
+        let argon2 = PasswordHash::create(b"right", &[3; SALT_BYTES]);
         let lines = format!("{DECOYS}ann:{}\nold:{argon2}\n", verifier(b"right"));
-        Gate::new(policy(&lines), &[0; 32])
+        LoginGate::new(policy(&lines), &[0; 32])
     }
 
     fn opening(user: &str) -> AuthStart {
@@ -186,35 +186,35 @@ mod tests {
         }
     }
 
-    fn prove(gate: &mut Gate, user: &str, password: &str) -> Result<Identity, Denied> {
+    fn prove(gate: &mut LoginGate, user: &str, password: &str) -> Result<Identity, LoginDenial> {
         let challenge = gate.open_exchange(1, &opening(user), 0, Mono(0))?;
-        let answer = answer_to(&opening(user).message, &challenge, password.as_bytes());
+        let answer = client_response(&opening(user).message, &challenge, password.as_bytes());
         gate.close_exchange(1, answer.as_bytes(), Mono(0)).unwrap().map(|(identity, _)| identity)
     }
 
-    const WRONG: Denied = Denied::Exchange(BadExchange::Proof);
+    const WRONG: LoginDenial = LoginDenial::Exchange(BadExchange::Proof);
 
     #[test]
     fn a_right_proof_lets_in_and_a_wrong_one_counts_as_a_failure_of_its_address() {
         let mut gate = gate();
         let identity = prove(&mut gate, "ann", "right").unwrap();
-        assert_eq!((identity.user.as_deref(), identity.method), (Some("ann"), Method::Scram));
+        assert_eq!((identity.user.as_deref(), identity.method), (Some("ann"), AuthMethod::Scram));
         for user in ["ann", "old"] {
             assert_eq!(prove(&mut gate, user, "wrong"), Err(WRONG));
         }
-        assert_eq!(prove(&mut gate, "ann", "right"), Err(Denied::TooManyFailures));
+        assert_eq!(prove(&mut gate, "ann", "right"), Err(LoginDenial::TooManyFailures));
         assert_eq!(gate.close_exchange(1, b"", Mono(0)), None, "nobody has asked");
     }
 
     #[test]
     fn who_is_not_there_is_challenged_like_everybody_and_with_the_same_salt_each_time() {
-        let salt_of = |gate: &mut Gate, user: &str| {
+        let salt_of = |gate: &mut LoginGate, user: &str| {
             let challenge = gate.open_exchange(9, &opening(user), 0, Mono(0)).unwrap();
             gate.forget(9);
             String::from_utf8(challenge).unwrap().split_once(",s=").unwrap().1.to_owned()
         };
         let mut one = gate();
-        let mut other = Gate::new(one.policy().clone(), &[1; 32]);
+        let mut other = LoginGate::new(one.policy().clone(), &[1; 32]);
         assert_eq!(salt_of(&mut one, "ann"), salt_of(&mut other, "ann"));
         for user in ["nobody", "old"] {
             let salt = salt_of(&mut one, user);
@@ -234,11 +234,11 @@ mod tests {
     fn other_methods_and_files_without_scram_are_not_offered() {
         let mut gate = gate();
         let other = AuthStart { method: "SCRAM-SHA-1".into(), ..opening("ann") };
-        assert_eq!(gate.open_exchange(1, &other, 0, Mono(0)), Err(Denied::Method));
-        let hash = Stored::create(b"right", &[3; SALT_BYTES]);
-        for policy in [policy(&format!("ann:{hash}\n")), Policy::default()] {
+        assert_eq!(gate.open_exchange(1, &other, 0, Mono(0)), Err(LoginDenial::Method));
+        let hash = PasswordHash::create(b"right", &[3; SALT_BYTES]);
+        for policy in [policy(&format!("ann:{hash}\n")), LoginPolicy::default()] {
             gate.set_policy(policy);
-            assert_eq!(gate.open_exchange(1, &opening("ann"), 0, Mono(0)), Err(Denied::Method));
+            assert_eq!(gate.open_exchange(1, &opening("ann"), 0, Mono(0)), Err(LoginDenial::Method));
         }
     }
 
@@ -246,7 +246,7 @@ mod tests {
     fn somebody_else_than_the_user_of_the_certificate_or_connection_is_refused() {
         let mut gate = gate();
         let opening = |user: &str| AuthStart { user: Some(user.into()), ..opening("ann") };
-        assert_eq!(gate.open_exchange(1, &opening("bob"), 0, Mono(0)), Err(Denied::OtherUser));
+        assert_eq!(gate.open_exchange(1, &opening("bob"), 0, Mono(0)), Err(LoginDenial::OtherUser));
         assert!(gate.open_exchange(1, &opening("ann"), 0, Mono(0)).is_ok());
     }
 
@@ -256,7 +256,7 @@ mod tests {
         let first = gate.open_exchange(1, &opening("ann"), 0, Mono(0)).unwrap();
         assert_ne!(gate.open_exchange(2, &opening("ann"), 0, Mono(0)).unwrap(), first);
         gate.set_policy(policy(&format!("ann:{}\n", verifier(b"other"))));
-        let answer = answer_to(&opening("ann").message, &first, b"right");
+        let answer = client_response(&opening("ann").message, &first, b"right");
         let closed = gate.close_exchange(1, answer.as_bytes(), Mono(0));
         assert_eq!(closed, Some(Err(WRONG)));
     }
@@ -268,11 +268,11 @@ mod tests {
             assert!(gate.open_exchange(id, &opening("ann"), 0, Mono(id)).is_ok());
         }
         assert_eq!(gate.challenged_since(5), Some(Mono(5)));
-        assert_eq!(gate.open_exchange(99_999, &opening("ann"), 0, Mono(0)), Err(Denied::Busy));
+        assert_eq!(gate.open_exchange(99_999, &opening("ann"), 0, Mono(0)), Err(LoginDenial::Busy));
         for id in 0..WAITING_MAX as u64 {
             gate.forget(id);
         }
         assert_eq!((gate.challenged(), gate.exchanges.bytes()), (0, 0));
-        assert_eq!(gate.open_exchange(1, &opening("ann"), 8 << 20, Mono(0)), Err(Denied::Busy));
+        assert_eq!(gate.open_exchange(1, &opening("ann"), 8 << 20, Mono(0)), Err(LoginDenial::Busy));
     }
 }

@@ -5,9 +5,9 @@ use std::fmt::Write;
 use tidegate_model::BrokerConfig;
 use tidegate_model::topic::{self, Filter, TopicError};
 
-use crate::pattern::{Names, fill_in};
-use crate::rights::{Action, Decision, Reason, Rights, RuleLocation};
-use crate::roles::Operators;
+use crate::pattern::{ClientNames, fill_in};
+use crate::rights::{AclAction, AclDecision, DecisionReason, Rights, RuleLocation};
+use crate::roles::WebUiUsers;
 use crate::rules::RuleSet;
 
 /// An ACL query for one client.
@@ -18,7 +18,7 @@ pub struct AclQuery<'a> {
     /// Client identifier.
     pub client: &'a str,
     /// The action to check.
-    pub action: Action,
+    pub action: AclAction,
     /// A topic name, or the filter of a SUBSCRIBE.
     pub topic: &'a str,
 }
@@ -39,13 +39,13 @@ pub struct Explanation {
 pub enum LoginObstacle {
     /// The password file lacks the user.
     UnknownUser,
-    /// See [`Operators::is_only_viewer`].
+    /// See [`WebUiUsers::is_only_viewer`].
     OnlyViewer,
 }
 
 impl LoginObstacle {
     /// What keeps `user` out. `None`: nothing does, or there are no passwords.
-    pub fn find(operators: &Operators, user: &str) -> Option<Self> {
+    pub fn find(operators: &WebUiUsers, user: &str) -> Option<Self> {
         if operators.users.as_ref()?.find(user).is_none() {
             return Some(Self::UnknownUser);
         }
@@ -73,48 +73,48 @@ impl LoginObstacle {
 /// If the topic or filter is invalid. The broker rejects such a packet whatever the ACL says.
 pub fn explain(
     rights: &Rights,
-    question: &AclQuery<'_>,
+    query: &AclQuery<'_>,
     limits: &BrokerConfig,
 ) -> Result<Explanation, TopicError> {
-    let (decision, what) = match question.action {
-        Action::Read | Action::Write => {
-            topic::check_name(question.topic, limits)?;
-            let reads = question.action == Action::Read;
-            let decision = if reads { rights.read(question.topic) } else { rights.write(question.topic) };
+    let (decision, what) = match query.action {
+        AclAction::Read | AclAction::Write => {
+            topic::check_name(query.topic, limits)?;
+            let reads = query.action == AclAction::Read;
+            let decision = if reads { rights.read(query.topic) } else { rights.write(query.topic) };
             (decision, if reads { "read" } else { "write" })
         }
-        Action::Subscribe => {
-            let filter = Filter::parse(question.topic, limits)?;
+        AclAction::Subscribe => {
+            let filter = Filter::parse(query.topic, limits)?;
             (rights.subscribe(&filter.filter, filter.is_shared()), "subscribe")
         }
     };
-    let user = question.user.map_or("an anonymous client".to_owned(), |user| format!("user \"{user}\""));
+    let user = query.user.map_or("an anonymous client".to_owned(), |user| format!("user \"{user}\""));
     let verb = if decision.allowed { "may" } else { "may not" };
     let mut text = String::new();
-    let answer = if decision.allowed { "allowed" } else { "denied" };
+    let outcome = if decision.allowed { "allowed" } else { "denied" };
     let _ = writeln!(
         text,
-        "{answer}: {user} with client identifier \"{}\" {verb} {what} {}",
-        question.client, question.topic
+        "{outcome}: {user} with client identifier \"{}\" {verb} {what} {}",
+        query.client, query.topic
     );
     let place = rule_of(&decision).map(|place| place_of(rights, place));
-    why(rights, question, &decision, &mut text);
+    why(rights, query, &decision, &mut text);
     Ok(Explanation { allowed: decision.allowed, place, text })
 }
 
 /// The deciding rule in a few words, for a log line. Begins with a comma.
-pub fn in_short(rights: &Rights, decision: &Decision) -> String {
+pub fn in_short(rights: &Rights, decision: &AclDecision) -> String {
     match (rule_of(decision), decision.reason) {
         (Some(place), _) => format!(", by the rule at {}", place_of(rights, place)),
-        (None, Reason::BrokerTopic) => ", since only the gateway publishes there".to_owned(),
+        (None, DecisionReason::BrokerTopic) => ", since only the gateway publishes there".to_owned(),
         (None, _) => ", since no rule allows it".to_owned(),
     }
 }
 
-fn rule_of(decision: &Decision) -> Option<RuleLocation> {
+fn rule_of(decision: &AclDecision) -> Option<RuleLocation> {
     match decision.reason {
-        Reason::Rule(place) | Reason::SharedInPart(place) => Some(place),
-        Reason::Default | Reason::SharedInPartByDefault | Reason::BrokerTopic => None,
+        DecisionReason::Rule(place) | DecisionReason::SharedInPart(place) => Some(place),
+        DecisionReason::Default | DecisionReason::SharedInPartByDefault | DecisionReason::BrokerTopic => None,
     }
 }
 
@@ -122,7 +122,7 @@ fn place_of(rights: &Rights, place: RuleLocation) -> String {
     rights.set(place).place(place.at())
 }
 
-fn why(rights: &Rights, question: &AclQuery<'_>, decision: &Decision, text: &mut String) {
+fn why(rights: &Rights, query: &AclQuery<'_>, decision: &AclDecision, text: &mut String) {
     if let Some(place) = rule_of(decision) {
         let set = rights.set(place);
         let _ = writeln!(text, "  {}: {}", place_of(rights, place), set.text(place.at()));
@@ -134,26 +134,26 @@ fn why(rights: &Rights, question: &AclQuery<'_>, decision: &Decision, text: &mut
         }
     }
     let default = if rights.default_allow() { "allow" } else { "deny" };
-    let reason = match (decision.reason, question.action) {
-        (Reason::Rule(_), Action::Subscribe) if decision.allowed => {
+    let reason = match (decision.reason, query.action) {
+        (DecisionReason::Rule(_), AclAction::Subscribe) if decision.allowed => {
             "it is the first rule that decides about this filter"
         }
-        (Reason::Rule(_), Action::Subscribe) => {
+        (DecisionReason::Rule(_), AclAction::Subscribe) => {
             "it is the first rule that decides about this filter, and includes all of it"
         }
-        (Reason::Rule(_), _) => "it is the first rule about this action whose topic matches",
-        (Reason::Default, _) => "no rule that applies to this client matches",
-        (Reason::SharedInPart(_) | Reason::SharedInPartByDefault, _) => {
+        (DecisionReason::Rule(_), _) => "it is the first rule about this action whose topic matches",
+        (DecisionReason::Default, _) => "no rule that applies to this client matches",
+        (DecisionReason::SharedInPart(_) | DecisionReason::SharedInPartByDefault, _) => {
             "the filter is shared, and not everything that it matches may be read"
         }
-        (Reason::BrokerTopic, _) => "only the broker publishes below $SYS/",
+        (DecisionReason::BrokerTopic, _) => "only the broker publishes below $SYS/",
     };
     let _ = writeln!(text, "  because {reason}");
-    if decision.reason == Reason::Default {
+    if decision.reason == DecisionReason::Default {
         let _ = writeln!(text, "  so the default applies: {default}");
     }
-    if question.action == Action::Subscribe && decision.allowed {
-        let filter = Filter::parse(question.topic, &BrokerConfig::default());
+    if query.action == AclAction::Subscribe && decision.allowed {
+        let filter = Filter::parse(query.topic, &BrokerConfig::default());
         if filter.is_ok_and(|filter| !rights.reads_all(&filter.filter)) {
             let _ = writeln!(
                 text,
@@ -171,7 +171,7 @@ pub fn unusable_rules(
     client: &str,
     listener: Option<&str>,
 ) -> Vec<String> {
-    let names = Names { user, client };
+    let names = ClientNames { user, client };
     let mut found = Vec::new();
     let mut others = Vec::new();
     let applicable = set.applicable(user, client).into_iter().flatten();

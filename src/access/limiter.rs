@@ -31,14 +31,14 @@ struct Failures {
 
 /// Counts failures by address.
 #[derive(Debug)]
-pub(crate) struct Limiter {
+pub(crate) struct FailedLoginLimiter {
     per_minute: u32,
     failures: HashMap<AddressKey, Failures>,
     /// The wrong passwords that were counted, oldest first.
     wrong_passwords: VecDeque<(AddressKey, CacheKey)>,
 }
 
-impl Limiter {
+impl FailedLoginLimiter {
     /// Allows each address `per_minute` failed logins a minute; 0 means no limit.
     pub(crate) fn new(per_minute: u32) -> Self {
         Self { per_minute, failures: HashMap::new(), wrong_passwords: VecDeque::new() }
@@ -125,7 +125,7 @@ mod tests {
     fn an_address_that_fails_too_often_has_to_wait_and_others_do_not() {
         let bad = AddressKey(Some(1));
         let good = AddressKey(Some(2));
-        let mut limiter = Limiter::new(6);
+        let mut limiter = FailedLoginLimiter::new(6);
         for _ in 0..6 {
             assert!(limiter.allows(bad, at(0)));
             limiter.failed(bad, at(0));
@@ -141,7 +141,7 @@ mod tests {
     #[test]
     #[ignore = "slow"]
     fn the_number_of_remembered_addresses_is_bounded() {
-        let mut limiter = Limiter::new(1);
+        let mut limiter = FailedLoginLimiter::new(1);
         for address in 0..2 * ADDRESSES_MAX as u128 {
             limiter.failed(AddressKey(Some(address)), at(address as u64));
         }
@@ -156,7 +156,7 @@ mod tests {
     fn a_wrong_password_counts_once_for_each_address_until_newer_ones_evict_it() {
         let home = AddressKey(Some(1));
         let other = AddressKey(Some(2));
-        let mut limiter = Limiter::new(2);
+        let mut limiter = FailedLoginLimiter::new(2);
         for _ in 0..10 {
             limiter.wrong_password(home, [1; 32], at(0));
         }

@@ -13,7 +13,7 @@ pub(crate) const EVERYTHING: &str = "";
 
 /// What is put in place of `%u` and `%c`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Names<'a> {
+pub(crate) struct ClientNames<'a> {
     pub(crate) user: Option<&'a str>,
     pub(crate) client: &'a str,
 }
@@ -31,7 +31,7 @@ pub(crate) fn has_names(pattern: &str) -> bool {
 }
 
 /// Substitutes the client's names for `%u` and `%c`. Fails for a name that [is not safe](is_safe).
-pub(crate) fn fill_in<'a>(pattern: &'a str, names: &Names<'_>) -> Result<Cow<'a, str>, UnsafeName> {
+pub(crate) fn fill_in<'a>(pattern: &'a str, names: &ClientNames<'_>) -> Result<Cow<'a, str>, UnsafeName> {
     if !has_names(pattern) {
         return Ok(Cow::Borrowed(pattern));
     }
@@ -91,7 +91,7 @@ pub(crate) fn matches(filter: &str, topic: &str) -> bool {
 
 /// Whether the pattern matches the topic once `names`, which must be safe, are substituted. Does not
 /// allocate.
-pub(crate) fn matches_with_names(pattern: &str, names: &Names<'_>, topic: &str) -> bool {
+pub(crate) fn matches_with_names(pattern: &str, names: &ClientNames<'_>, topic: &str) -> bool {
     if topic.starts_with('$') && pattern.starts_with(['+', '#']) {
         return false;
     }
@@ -154,7 +154,7 @@ mod tests {
             }
             all
         };
-        let names = Names { user: Some("%c"), client: "ab" };
+        let names = ClientNames { user: Some("%c"), client: "ab" };
         let topics = texts(&["", "a", "ab", "abab", "%c", "$x"]);
         let patterns = texts(&["", "a", "+", "%c", "%u", "%c%c"]);
         for pattern in patterns.iter().flat_map(|pattern| [pattern.clone(), format!("{pattern}/#")]) {
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn names_are_filled_in_as_they_are_or_not_at_all() {
-        let names = |user, client| Names { user: Some(user), client };
+        let names = |user, client| ClientNames { user: Some(user), client };
         assert_eq!(fill_in("d/%c/%u-x/#", &names("ann", "c1")).unwrap(), "d/c1/ann-x/#");
         assert_eq!(fill_in("100%/%", &names("ann", "c1")).unwrap(), "100%/%");
         assert_eq!(fill_in("%u", &names("%c", "c1")).unwrap(), "%c", "a name is not filled in again");

@@ -316,7 +316,7 @@ fn as_hash(bytes: &[u8]) -> Hash {
 /// The response of a client with this password to `challenge`, after it has sent `first`.
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "for tests")]
-pub fn answer_to(first: &[u8], challenge: &[u8], password: &[u8]) -> String {
+pub fn client_response(first: &[u8], challenge: &[u8], password: &[u8]) -> String {
     let first = ClientFirst::parse(first).unwrap();
     let challenge = std::str::from_utf8(challenge).unwrap();
     let mut fields = challenge.split(',').map(|field| &field[2..]);
@@ -474,7 +474,7 @@ mod tests {
         );
         let first = ClientFirst::parse(b"n,,n=ann,r=abc").unwrap();
         let exchange = Exchange::open(&first, decoy, &[1; NONCE_BYTES]);
-        let said = answer_to(b"n,,n=ann,r=abc", exchange.challenge(), b"guess");
+        let said = client_response(b"n,,n=ann,r=abc", exchange.challenge(), b"guess");
         assert_eq!(exchange.close(said.as_bytes()), Err(BadExchange::Proof));
     }
 
@@ -483,7 +483,7 @@ mod tests {
         let begun = b"y,,n=user,r=abc";
         let open =
             |nonce| Exchange::open(&ClientFirst::parse(begun).unwrap(), pencil(), &[nonce; NONCE_BYTES]);
-        let answer = |begun: &[u8], password: &[u8]| answer_to(begun, open(1).challenge(), password);
+        let answer = |begun: &[u8], password: &[u8]| client_response(begun, open(1).challenge(), password);
         let right = answer(begun, b"pencil");
         assert!(open(1).close(right.as_bytes()).unwrap().starts_with(b"v="));
         assert_eq!(

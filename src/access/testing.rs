@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tidegate_model::BrokerConfig;
 
 use crate::explain::{AclQuery, explain};
-use crate::rights::{Action, Rights};
+use crate::rights::{AclAction, Rights};
 use crate::rules::RuleSet;
 
 /// Rule sets, each followed by queries. A line that begins with `|` is a rule (the first is line 1 of its set),
@@ -17,17 +17,17 @@ const TABLE: &str = include_str!("table.txt");
 
 /// One query of the table.
 #[derive(Clone, Debug)]
-pub struct Case {
+pub struct AclTestCase {
     pub rules: Arc<RuleSet>,
     pub user: Option<String>,
     pub client: String,
-    pub action: Action,
+    pub action: AclAction,
     pub topic: String,
-    pub answer: String,
+    pub outcome: String,
 }
 
 /// All queries of the table.
-pub fn cases() -> Vec<Case> {
+pub fn cases() -> Vec<AclTestCase> {
     let mut cases = Vec::new();
     let mut lines = String::new();
     let mut default = false;
@@ -48,29 +48,29 @@ pub fn cases() -> Vec<Case> {
                 rules = Arc::new(RuleSet::parse("acl", &lines, default).unwrap());
             }
             let words: Vec<&str> = line.split_whitespace().collect();
-            let [user, client, action, topic, answer] = words[..] else { panic!("{line}") };
+            let [user, client, action, topic, outcome] = words[..] else { panic!("{line}") };
             let action = match action {
-                "read" => Action::Read,
-                "write" => Action::Write,
-                "subscribe" => Action::Subscribe,
+                "read" => AclAction::Read,
+                "write" => AclAction::Write,
+                "subscribe" => AclAction::Subscribe,
                 other => panic!("{other}"),
             };
-            cases.push(Case {
+            cases.push(AclTestCase {
                 rules: Arc::clone(&rules),
                 user: (user != "-").then(|| user.to_owned()),
                 client: client.to_owned(),
                 action,
                 topic: topic.to_owned(),
-                answer: answer.to_owned(),
+                outcome: outcome.to_owned(),
             });
         }
     }
     cases
 }
 
-impl Case {
+impl AclTestCase {
     pub fn allowed(&self) -> bool {
-        self.answer.starts_with('+')
+        self.outcome.starts_with('+')
     }
 
     pub fn rights(&self) -> Rights {
@@ -78,12 +78,12 @@ impl Case {
     }
 
     pub fn explained(&self) -> crate::explain::Explanation {
-        let question = AclQuery {
+        let query = AclQuery {
             user: self.user.as_deref(),
             client: &self.client,
             action: self.action,
             topic: &self.topic,
         };
-        explain(&self.rights(), &question, &BrokerConfig::default()).unwrap()
+        explain(&self.rights(), &query, &BrokerConfig::default()).unwrap()
     }
 }

@@ -9,7 +9,7 @@ use tidegate_model::BrokerConfig;
 use crate::error::{LineError, LineFault};
 use crate::explain::{AclQuery, explain};
 use crate::lines::LINE_BYTES_MAX;
-use crate::rights::{Action, Rights};
+use crate::rights::{AclAction, Rights};
 use crate::rules::{MEMBERS_MAX, RULES_MAX, RuleSet};
 use crate::testing::cases;
 use crate::users::{USERS_MAX, Users};
@@ -21,29 +21,29 @@ fn every_question_of_the_table_is_answered_by_the_rule_that_it_names() {
     for case in cases {
         let explained = case.explained();
         assert_eq!(explained.allowed, case.allowed(), "{case:?}\n{}", explained.text);
-        let line: String = case.answer.chars().filter(char::is_ascii_digit).collect();
+        let line: String = case.outcome.chars().filter(char::is_ascii_digit).collect();
         let place = (!line.is_empty()).then(|| format!("acl:{line}"));
         assert_eq!(explained.place, place, "{case:?}\n{}", explained.text);
         let says = |words: &str| explained.text.contains(words);
         assert_eq!(
             says("the default applies"),
-            case.answer.len() == 2 && case.answer.ends_with('d'),
+            case.outcome.len() == 2 && case.outcome.ends_with('d'),
             "{case:?}"
         );
-        assert_eq!(says("the filter is shared"), case.answer.starts_with("-s"), "{case:?}");
-        assert_eq!(says("below $SYS/"), case.answer == "-$", "{case:?}");
+        assert_eq!(says("the filter is shared"), case.outcome.starts_with("-s"), "{case:?}");
+        assert_eq!(says("below $SYS/"), case.outcome == "-$", "{case:?}");
         assert!(explained.text.starts_with(if case.allowed() { "allowed: " } else { "denied: " }));
     }
 }
 
 #[test]
 fn a_viewer_gets_only_the_allow_lines_that_name_it_or_its_group() {
-    use crate::roles::{Member, Roles};
+    use crate::roles::{RoleMember, Roles};
 
     let text = "group screens bob ann\ndeny read doors/# user bob\nallow read $SYS/# user bob\n\
                 allow read plant/# group screens\nallow all valve/# user *\nallow all lamp/# user b*\nallow all gate/#";
     let mut set = RuleSet::parse("acl", text, true).unwrap();
-    let members = |name| vec![Member::parse(name).unwrap()];
+    let members = |name| vec![RoleMember::parse(name).unwrap()];
     set.set_viewers(&Roles { operators: members("ann"), viewers: members("group screens") });
     let set = Arc::new(set);
 
@@ -58,7 +58,7 @@ fn a_filter_that_is_granted_in_part_is_said_to_be_checked_message_by_message() {
     let set = Arc::new(RuleSet::parse("acl", "allow read a/# user ann", false).unwrap());
     let text = |topic| {
         let rights = Rights::new(&set, Some("ann"), "c", None);
-        let question = AclQuery { user: Some("ann"), client: "c", action: Action::Subscribe, topic };
+        let question = AclQuery { user: Some("ann"), client: "c", action: AclAction::Subscribe, topic };
         explain(&rights, &question, &BrokerConfig::default()).unwrap().text
     };
     assert!(text("#").contains("each message is checked"), "{}", text("#"));
@@ -69,7 +69,8 @@ fn a_filter_that_is_granted_in_part_is_said_to_be_checked_message_by_message() {
 #[test]
 fn what_is_no_topic_is_not_explained() {
     let rights = Rights::new(&Arc::new(RuleSet::empty("acl", true)), None, "c", None);
-    for (action, topic) in [(Action::Write, "a/+"), (Action::Read, ""), (Action::Subscribe, "a/#/b")] {
+    for (action, topic) in [(AclAction::Write, "a/+"), (AclAction::Read, ""), (AclAction::Subscribe, "a/#/b")]
+    {
         let question = AclQuery { user: None, client: "c", action, topic };
         assert!(explain(&rights, &question, &BrokerConfig::default()).is_err(), "{topic}");
     }
@@ -233,7 +234,7 @@ fn a_percent_sign_that_names_nothing_stays_in_a_rule() {
 fn a_name_that_a_client_has_merely_sent_is_not_known() {
     let rules = Some(Arc::new(RuleSet::parse("acl", "allow read # user ann", false).unwrap()));
     for trusts_user_names in [false, true] {
-        let mut access = crate::policy::Access::default();
+        let mut access = crate::policy::AccessConfig::default();
         access.rules.rules = rules.clone();
         access.listeners.push(crate::policy::ListenerAccess { trusts_user_names, ..Default::default() });
 

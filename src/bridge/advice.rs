@@ -5,7 +5,7 @@
 //! limit on messages in flight only behind the limit of the queue.
 
 use tidegate_files::legacy::LegacyRejection;
-use tidegate_model::text::signing::{self, Holder};
+use tidegate_model::text::signing::{self, TlsSide};
 
 /// What to do about a central broker's certificate that no CA can make good.
 pub const REPLACE_OR_PIN: &str = "Replace it at the central broker, or pin it by adding it to `ca_file`";
@@ -16,7 +16,7 @@ pub const PIN_COMMAND: &str = "openssl s_client -connect HOST:PORT </dev/null | 
 /// indented line of its own.
 pub fn legacy_remedies(rejection: LegacyRejection) -> String {
     let sentence = "In any case, a CA in `ca_file` can sign the central broker's request again";
-    let sign = signing::advice(sentence, Holder::Server);
+    let sign = signing::advice(sentence, TlsSide::Server);
     match rejection {
         // Do not suggest pinning: a pinned certificate needs the right name and a long enough key too.
         LegacyRejection::OtherName | LegacyRejection::ShortKey => sign,

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::config::LinkConfig;
-use crate::requests::{Credentials, Outcome};
+use crate::requests::{Credentials, UpstreamOutcome};
 
 /// The text that replaces a secret.
 pub(crate) const HIDDEN: &str = "***";
@@ -83,13 +83,13 @@ impl Redactor {
     }
 
     #[inline]
-    pub(crate) fn outcome(&self, outcome: &mut Outcome) {
-        if let Outcome::FilterRefused { why, .. }
-        | Outcome::Refused { why, .. }
-        | Outcome::Unfit { why, .. }
-        | Outcome::Over { why, .. }
-        | Outcome::RemarkEnded(why)
-        | Outcome::Remark(why) = outcome
+    pub(crate) fn outcome(&self, outcome: &mut UpstreamOutcome) {
+        if let UpstreamOutcome::FilterRejected { why, .. }
+        | UpstreamOutcome::Rejected { why, .. }
+        | UpstreamOutcome::Unfit { why, .. }
+        | UpstreamOutcome::Over { why, .. }
+        | UpstreamOutcome::WarningEnded(why)
+        | UpstreamOutcome::Warning(why) = outcome
         {
             *why = self.text(why);
         }

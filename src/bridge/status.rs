@@ -10,7 +10,7 @@ pub use tidegate_model::status::{LinkCounters, LinkSnapshot, LinkStage, LinkStat
 use tidegate_model::{Mono, Now, Wall};
 use tokio::sync::Notify;
 
-use crate::SharedAccount;
+use crate::SharedBudgetAccount;
 use crate::config::LinkConfig;
 
 /// The longest time that draining a session may take. What arrives later is new traffic, not a backlog.
@@ -26,14 +26,14 @@ pub struct LinkStatus {
     /// The newest report for the central broker, until the link has taken it.
     report: Mutex<Option<Bytes>>,
     /// The link's new configuration, until the link has taken it.
-    wanted: Mutex<Option<Box<LinkConfig>>>,
-    /// Wakes the link when `is_reloaded`, `report` or `wanted` is set.
+    new_config: Mutex<Option<Box<LinkConfig>>>,
+    /// Wakes the link when `is_reloaded`, `report` or `new_config` is set.
     news: Notify,
     /// Whether the link is being removed, so that its session at the central broker is to end.
     is_last: AtomicBool,
     /// `None` until the first call of [`silence`](Self::silence).
     heard: Mutex<Option<Heard>>,
-    account: SharedAccount,
+    account: SharedBudgetAccount,
 }
 
 /// The link's inbound activity as of the last call of [`LinkStatus::silence`].
@@ -58,12 +58,12 @@ impl LinkStatus {
 
     /// Sets the account in which the link counts its bytes.
     #[must_use]
-    pub fn with_account(self, account: SharedAccount) -> Self {
+    pub fn with_account(self, account: SharedBudgetAccount) -> Self {
         Self { account, ..self }
     }
 
     /// The byte count and the data budget of the link's bridge.
-    pub fn account(&self) -> &SharedAccount {
+    pub fn account(&self) -> &SharedBudgetAccount {
         &self.account
     }
 
@@ -78,12 +78,12 @@ impl LinkStatus {
     }
 
     /// Tells the link that the configuration was read again, which ends its pause.
-    pub fn note_reload(&self) {
+    pub fn on_reload(&self) {
         self.is_reloaded.store(true, Ordering::Relaxed);
         self.news.notify_one();
     }
 
-    /// Whether [`note_reload`](Self::note_reload) was called since the last call of this method.
+    /// Whether [`on_reload`](Self::on_reload) was called since the last call of this method.
     pub(crate) fn take_reload(&self) -> bool {
         self.is_reloaded.swap(false, Ordering::Relaxed)
     }
@@ -95,8 +95,8 @@ impl LinkStatus {
     }
 
     /// Tells the link to switch to `new`, which it [can become](LinkConfig::can_become).
-    pub fn relist(&self, new: LinkConfig) {
-        *self.wanted.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(new));
+    pub fn reconfigure(&self, new: LinkConfig) {
+        *self.new_config.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(new));
         self.news.notify_one();
     }
 
@@ -137,9 +137,9 @@ impl LinkStatus {
         self.news.notified().await;
     }
 
-    /// Takes the configuration that was passed to [`relist`](Self::relist).
+    /// Takes the configuration that was passed to [`reconfigure`](Self::reconfigure).
     pub fn take_new_config(&self) -> Option<Box<LinkConfig>> {
-        self.wanted.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.new_config.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// Takes the health report that was passed to [`report`](Self::report).

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tidegate_model::{ConnId, Mono, QueueKey, SessionKey};
 
-use crate::dispatch::named::delays::Delays;
+use crate::dispatch::named::delays::RedeliveryDelays;
 use crate::session::queues::SessionQueues;
 
 const STALL: Duration = Duration::from_secs(60);
@@ -47,7 +47,7 @@ struct Watched {
     /// The session's count of delaying NACKs at the last check.
     delaying_nacks: u16,
     /// The first check since the last acknowledgement at which the limit blocked messages.
-    holds_since: Option<Mono>,
+    blocked_since: Option<Mono>,
 }
 
 impl AckWatch {
@@ -57,7 +57,7 @@ impl AckWatch {
             return;
         }
         self.watched
-            .insert(key, Watched { conn, limit, settled_bytes: 0, delaying_nacks: 0, holds_since: None });
+            .insert(key, Watched { conn, limit, settled_bytes: 0, delaying_nacks: 0, blocked_since: None });
         self.check_at.get_or_insert(now + CHECK_INTERVAL);
     }
 
@@ -71,7 +71,7 @@ impl AckWatch {
     pub(crate) fn take_stalled(
         &mut self,
         tables: SessionQueues<'_>,
-        delays: &Delays,
+        delays: &RedeliveryDelays,
         now: Mono,
     ) -> Vec<(SessionKey, AckLimit)> {
         let mut stalled = Vec::new();
@@ -94,18 +94,24 @@ impl AckWatch {
 
 impl Watched {
     /// Returns how long the limit has blocked messages without an acknowledgement.
-    fn sample(&mut self, key: SessionKey, tables: SessionQueues<'_>, delays: &Delays, now: Mono) -> Duration {
+    fn sample(
+        &mut self,
+        key: SessionKey,
+        tables: SessionQueues<'_>,
+        delays: &RedeliveryDelays,
+        now: Mono,
+    ) -> Duration {
         let session = tables.session(key);
         let settled_bytes = tables.of(key).map(|queue| queue.settled_bytes()).sum();
         if settled_bytes != self.settled_bytes || session.delaying_nacks() != self.delaying_nacks {
             self.settled_bytes = settled_bytes;
             self.delaying_nacks = session.delaying_nacks();
-            self.holds_since = None;
+            self.blocked_since = None;
         }
 
         let has_in_flight = |queue: QueueKey| tables.queues[queue].unsettled() > delays.count(queue);
         let awaits_ack = match self.limit {
-            AckLimit::Prefetch(messages) => session.inflight().count() >= messages,
+            AckLimit::Prefetch(messages) => session.in_flight().count() >= messages,
             // Check for any topic message in flight, as one large one can fill the window. Ignore jobs: they may
             // take long.
             AckLimit::Window => session.queues(tables.groups).any(has_in_flight),
@@ -115,8 +121,8 @@ impl Watched {
             delays.first_due(queue).is_some()
                 || (tables.queues[queue].has_waiting() && !delays.is_paused(queue))
         };
-        let holds = awaits_ack && session.queues(tables.groups).any(has_more);
-        self.holds_since = holds.then(|| self.holds_since.unwrap_or(now));
-        self.holds_since.map_or(Duration::ZERO, |since| now.since(since))
+        let is_blocked = awaits_ack && session.queues(tables.groups).any(has_more);
+        self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
+        self.blocked_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 }

@@ -5,13 +5,13 @@
 //! Here a bridge is no client, and all queues of one owner are one *backlog*, with one [`QueueFigures`].
 
 use smallvec::SmallVec;
-use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::bridge::BRIDGE_PREFIX;
 use tidegate_model::status::{QueueClients, QueueFigures};
 use tidegate_model::{Priority, SessionKey};
 
 use crate::Broker;
-use crate::dispatch::classes::is_memory;
-use crate::queue::{Owner, Queue};
+use crate::dispatch::classes::is_memory_group;
+use crate::queue::{Queue, QueueOwner};
 use crate::session::Session;
 
 /// What the MQTT and STOMP clients have at the broker.
@@ -30,7 +30,7 @@ pub struct ClientCensus {
 }
 
 /// The queues of one owner. The first one names it.
-type Parts<'a> = SmallVec<[&'a Queue; 2]>;
+type OwnerQueues<'a> = SmallVec<[&'a Queue; 2]>;
 
 impl Broker {
     /// Counts the clients. This visits every session.
@@ -69,17 +69,17 @@ impl Broker {
         filled.map(|parts| self.backlog(&parts))
     }
 
-    fn owners(&self) -> impl Iterator<Item = Parts<'_>> {
+    fn owners(&self) -> impl Iterator<Item = OwnerQueues<'_>> {
         self.dispatcher.queues.iter().filter_map(|(_, queue)| match queue.owner() {
-            Owner::Group(key) => {
-                (!is_memory(&self.dispatcher.groups[key])).then(|| Parts::from_slice(&[queue]))
+            QueueOwner::Group(key) => {
+                (!is_memory_group(&self.dispatcher.groups[key])).then(|| OwnerQueues::from_slice(&[queue]))
             }
-            Owner::Session(key) => self.parts_from(key),
+            QueueOwner::Session(key) => self.queues_of_owner(key),
         })
     }
 
     /// The queues of a client, or of all priorities of a link. `None`: another session stands for that link.
-    fn parts_from(&self, key: SessionKey) -> Option<Parts<'_>> {
+    fn queues_of_owner(&self, key: SessionKey) -> Option<OwnerQueues<'_>> {
         let tables = self.dispatcher.session_queues();
         let Some((link, _)) = Priority::split(tables.session(key).client_id()) else {
             return Some(tables.of(key).collect());
@@ -88,7 +88,7 @@ impl Broker {
         (sessions().next() == Some(key)).then(|| sessions().flat_map(|key| tables.of(key)).collect())
     }
 
-    fn backlog<'a>(&'a self, parts: &Parts<'a>) -> QueueFigures<'a> {
+    fn backlog<'a>(&'a self, parts: &OwnerQueues<'a>) -> QueueFigures<'a> {
         let mut queue = self.dispatcher.queue_figures(parts[0]);
         for part in &parts[1..] {
             queue.add(&self.dispatcher.queue_figures(part));
@@ -105,8 +105,8 @@ impl Broker {
         };
         let sessions = &self.dispatcher.sessions;
         match parts[0].owner() {
-            Owner::Session(key) => count(&sessions[key]),
-            Owner::Group(key) => {
+            QueueOwner::Session(key) => count(&sessions[key]),
+            QueueOwner::Group(key) => {
                 let group = &self.dispatcher.groups[key];
                 for member in group.members().iter().filter(|member| !member.browses()) {
                     count(&sessions[member.session]);
@@ -120,5 +120,5 @@ impl Broker {
 
 /// The sessions of a removed bridge have the kind of a client, and keep their names.
 fn is_of_client(session: &Session) -> bool {
-    session.kind().is_client() && !session.client_id().starts_with(LINK_PREFIX)
+    session.kind().is_client() && !session.client_id().starts_with(BRIDGE_PREFIX)
 }

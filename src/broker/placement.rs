@@ -13,15 +13,15 @@
 
 use std::cell::RefCell;
 
-use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::placement::Brokers;
-use tidegate_model::link::sharding::{BrokerList, ShardingConfig};
+use tidegate_model::bridge::BRIDGE_PREFIX;
+use tidegate_model::bridge::placement::BrokerRanking;
+use tidegate_model::bridge::sharding::{BrokerList, ShardingConfig};
 use tidegate_model::{Priority, SessionKey};
 
-use crate::session::share::Share;
+use crate::session::share::BridgeShare;
 use crate::session::table::Sessions;
 
-/// How each bridge with several central brokers divides the topics among them. `Share::upstreams` is the
+/// How each bridge with several central brokers divides the topics among them. `BridgeShare::upstreams` is the
 /// index.
 #[derive(Debug, Default)]
 pub(crate) struct Placements(Vec<Placement>);
@@ -34,7 +34,7 @@ pub(crate) struct Placement {
     /// list yet.
     list: BrokerList,
     /// The central brokers of `list`, prepared for ranking them by a topic's key.
-    brokers: Brokers,
+    brokers: BrokerRanking,
     /// The bridge's session of normal priority for each central broker, in the order of `list`.
     owners: Vec<SessionKey>,
     /// A cache of the latest lookup: a topic, and the session for its central broker. All sessions of the
@@ -49,7 +49,7 @@ impl Placement {
         Self {
             config: config.clone(),
             list: list.clone(),
-            brokers: Brokers::new(list.iter().map(|(name, weight)| (&**name, *weight))),
+            brokers: BrokerRanking::new(list.iter().map(|(name, weight)| (&**name, *weight))),
             owners: owners.collect(),
             last: RefCell::default(),
         }
@@ -84,14 +84,20 @@ impl Placements {
     /// Whether a message on `topic` belongs to the priority and central broker that `share` describes, rather
     /// than to another queue of the bridge. `was_high`: the message came in a pack with high priority.
     #[inline(never)]
-    pub(crate) fn may_join(&self, share: &Share, topic: &str, was_high: bool, sessions: &Sessions) -> bool {
+    pub(crate) fn may_join(
+        &self,
+        share: &BridgeShare,
+        topic: &str,
+        was_high: bool,
+        sessions: &Sessions,
+    ) -> bool {
         let main = sessions.get(share.main_session).and_then(|session| session.share());
         share.has(topic, main.is_some_and(|share| share.leads), was_high)
             && share.upstreams.is_none_or(|at| self.0[at].owner(topic) == Some(share.main_session))
     }
 
     /// Whether the named queue with this `topic` belongs to the central broker that `share` describes.
-    pub(crate) fn is_shard_of(&self, share: &Share, topic: &str) -> bool {
+    pub(crate) fn is_shard_of(&self, share: &BridgeShare, topic: &str) -> bool {
         let placement = share.upstreams.and_then(|at| self.0.get(at));
         placement.is_none_or(|placement| placement.owner(topic) == Some(share.main_session))
     }
@@ -112,7 +118,7 @@ impl Placements {
         &self,
         bridge: &str,
         list: &BrokerList,
-        brokers: &Brokers,
+        brokers: &BrokerRanking,
         topic: &str,
         sessions: &Sessions,
     ) -> bool {
@@ -143,7 +149,7 @@ impl Sessions {
     }
 
     #[inline(never)]
-    fn is_of_same_bridge(&self, publisher: SessionKey, share: &Share) -> bool {
+    fn is_of_same_bridge(&self, publisher: SessionKey, share: &BridgeShare) -> bool {
         let of_publisher = || self[publisher].share().and_then(|share| share.upstreams);
         share.main_session == publisher || (share.upstreams.is_some() && of_publisher() == share.upstreams)
     }
@@ -153,22 +159,22 @@ impl Sessions {
 /// bridge itself.
 pub(crate) fn queue_of(bridge: &str, broker: &str) -> String {
     if broker.is_empty() {
-        format!("{LINK_PREFIX}{bridge}")
+        format!("{BRIDGE_PREFIX}{bridge}")
     } else {
-        format!("{LINK_PREFIX}{bridge}/{broker}")
+        format!("{BRIDGE_PREFIX}{bridge}/{broker}")
     }
 }
 
 /// Strips the central broker's name from a bridge session's client ID: `$bridge/dc/a` gives `$bridge/dc`.
 pub(crate) fn bridge_of(link: &str) -> &str {
-    let name = link.strip_prefix(LINK_PREFIX).unwrap_or(link);
+    let name = link.strip_prefix(BRIDGE_PREFIX).unwrap_or(link);
     let end = name.find('/').unwrap_or(name.len());
     &link[..link.len() - name.len() + end]
 }
 
 /// The name of the bridge that a session belongs to: `dc` of `$bridge/dc/a:high`.
 pub(crate) fn bridge_name(client_id: &str) -> Option<&str> {
-    bridge_of(Priority::split(client_id)?.0).strip_prefix(LINK_PREFIX)
+    bridge_of(Priority::split(client_id)?.0).strip_prefix(BRIDGE_PREFIX)
 }
 
 #[cfg(test)]
@@ -176,7 +182,7 @@ mod tests {
     use std::sync::Arc;
 
     use tidegate_model::api::table::Key;
-    use tidegate_model::link::sharding::TopicKeys;
+    use tidegate_model::bridge::sharding::ShardKeySource;
     use tidegate_model::{BrokerConfig, QueueKey};
 
     use super::*;
@@ -187,7 +193,7 @@ mod tests {
     #[derive(Debug)]
     struct Numbers;
 
-    impl TopicKeys for Numbers {
+    impl ShardKeySource for Numbers {
         fn key(&self, topic: &str) -> (u64, u8) {
             (topic.parse::<u64>().unwrap().wrapping_mul(0x9e37_79b9_7f4a_7c15), 1)
         }
@@ -199,7 +205,7 @@ mod tests {
         let mut sessions = Sessions::default();
         let pools = Pools::new(&BrokerConfig::default());
         let shares = ["$bridge/dc/a", "$bridge/dc/b"].map(|name| {
-            let share = Share { upstreams: Some(0), ..Share::of(sessions.next_key()) };
+            let share = BridgeShare { upstreams: Some(0), ..BridgeShare::of(sessions.next_key()) };
             sessions.insert(Session::new(name.into(), QueueKey::at(0), None, &pools));
             (name, share)
         });

@@ -6,7 +6,7 @@ use tidegate_model::memory::Pool;
 use crate::router::ROUTE_CACHE_BYTES_MAX;
 
 /// The route cache may use the memory of subscriptions divided by this number.
-const ROUTE_CACHE_PART: u64 = 8;
+const ROUTE_CACHE_DIVISOR: u64 = 8;
 
 /// One pool for each kind of state, so that one kind cannot starve another.
 #[derive(Debug)]
@@ -41,5 +41,5 @@ impl Pools {
 
 /// The most bytes that the route cache may use.
 pub(crate) fn route_cache_bytes(limits: &BrokerConfig) -> usize {
-    (limits.subscriptions_bytes_max / ROUTE_CACHE_PART).min(ROUTE_CACHE_BYTES_MAX as u64) as usize
+    (limits.subscriptions_bytes_max / ROUTE_CACHE_DIVISOR).min(ROUTE_CACHE_BYTES_MAX as u64) as usize
 }

@@ -13,7 +13,7 @@ pub(crate) fn is_sys(topic: &str) -> bool {
 /// Whether only the gateway itself may publish to the topic.
 #[inline]
 pub(crate) fn is_reserved(topic: &str) -> bool {
-    topic.starts_with('$') && (is_sys(topic) || topic.starts_with(tidegate_model::link::FLEET_PREFIX))
+    topic.starts_with('$') && (is_sys(topic) || topic.starts_with(tidegate_model::bridge::FLEET_PREFIX))
 }
 
 /// Limits under which only the syntax of a topic or a filter is checked.

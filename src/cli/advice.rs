@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use tidegate_files::sudo;
-use tidegate_model::refusals::text::is_unprintable;
+use tidegate_model::rejections::text::is_unprintable;
 use tidegate_model::text::remedy::{CommandPlace, Remedy, RemedyStep};
 use tidegate_model::text::{name, shell};
 
@@ -20,21 +20,21 @@ use crate::{SettingsArgs, lookup};
 
 /// How the asker reaches a gateway, and what that runs on. The default adds no flags and names no file.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Advice {
+pub(crate) struct AdviceFormatter {
     /// The flags with which the asker has selected the gateway, as words for a shell.
     flags: Vec<String>,
     /// The flags for commands that would not find this gateway's configuration by themselves.
     explicit_flags: Vec<String>,
     /// See [`sudo::prefix`].
     sudo: &'static str,
-    configuration: Configuration,
+    configuration: GatewayConfigSource,
     /// The name of the gateway, if it is a remote one.
     remote: Option<Box<str>>,
 }
 
 /// What a gateway reads its keys from.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Configuration {
+pub(crate) enum GatewayConfigSource {
     /// No file, or none that is known.
     #[default]
     Defaults,
@@ -45,7 +45,7 @@ pub(crate) enum Configuration {
     },
 }
 
-impl Advice {
+impl AdviceFormatter {
     /// For the gateway that the flags `asked` have selected. A remote one has no use for local paths.
     pub(crate) fn new(asked: &SettingsArgs, admin: &AdminClient) -> Self {
         let socket = match admin {
@@ -63,10 +63,10 @@ impl Advice {
         let explicit_flags = if flags.is_empty() { flags_of(&started) } else { flags.clone() };
         let configuration = match started.config {
             Some(file) if is_mosquitto_conf(&file) => {
-                Configuration::Mosquitto { conf_d: file.with_file_name("conf.d") }
+                GatewayConfigSource::Mosquitto { conf_d: file.with_file_name("conf.d") }
             }
-            Some(file) => Configuration::Toml(file),
-            None => Configuration::Defaults,
+            Some(file) => GatewayConfigSource::Toml(file),
+            None => GatewayConfigSource::Defaults,
         };
         Self { flags, explicit_flags, sudo: sudo::prefix(), configuration, remote: None }
     }
@@ -80,13 +80,13 @@ impl Advice {
         Self::new(&asked, &AdminClient::Local(socket.to_owned()))
     }
 
-    pub(crate) fn configuration(&self) -> &Configuration {
+    pub(crate) fn configuration(&self) -> &GatewayConfigSource {
         &self.configuration
     }
 
     /// The sentence that follows all remedies on a mosquitto.conf, since they may name keys of our own.
     pub(crate) fn after_remedies(&self) -> Option<String> {
-        let Configuration::Mosquitto { conf_d } = &self.configuration else { return None };
+        let GatewayConfigSource::Mosquitto { conf_d } = &self.configuration else { return None };
         Some(format!("Settings that Mosquitto lacks go into {}/*.toml.", path_word(conf_d, "conf.d")))
     }
 
@@ -141,7 +141,7 @@ impl Advice {
     }
 
     fn flags_for(&self, command: &[&str]) -> &[String] {
-        let is_mosquittos = matches!(self.configuration, Configuration::Mosquitto { .. });
+        let is_mosquittos = matches!(self.configuration, GatewayConfigSource::Mosquitto { .. });
         match command {
             // Use the explicit flags: the store command does not search for a configuration.
             [_, "store", ..] => &self.explicit_flags,
@@ -177,12 +177,12 @@ fn is_own_command(words: &[&str]) -> bool {
 mod tests {
     use super::*;
 
-    fn advice() -> Advice {
-        Advice {
+    fn advice() -> AdviceFormatter {
+        AdviceFormatter {
             flags: vec!["-c /a".into()],
             sudo: "",
             explicit_flags: vec!["-c /b".into()],
-            configuration: Configuration::Mosquitto { conf_d: "/m/conf.d".into() },
+            configuration: GatewayConfigSource::Mosquitto { conf_d: "/m/conf.d".into() },
             remote: None,
         }
     }
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn each_local_command_gets_the_askers_sudo() {
-        let advice = Advice { sudo: "sudo ", ..Advice::default() };
+        let advice = AdviceFormatter { sudo: "sudo ", ..AdviceFormatter::default() };
         assert_eq!(
             advice.commands("Do: tidegate passwd f 'a && b' && tidegate reload"),
             "Do: sudo tidegate passwd f 'a && b' && sudo tidegate reload"
@@ -238,7 +238,7 @@ mod tests {
         let there = "There:\n  tidegate status\n";
         assert_eq!(advice().remedy(&remedy, 0), format!("It failed. Ask:\n  tidegate status -c /a\n{there}"));
 
-        let remote = Advice { remote: Some("mill".into()), ..advice() };
+        let remote = AdviceFormatter { remote: Some("mill".into()), ..advice() };
         assert_eq!(
             remote.remedy(&remedy, 0),
             format!("It failed. Ask (on the gateway mill):\n  tidegate status\n{there}")

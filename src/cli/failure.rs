@@ -12,22 +12,22 @@ use crate::setup::service;
 
 /// All causes in one line.
 pub fn message(error: &anyhow::Error) -> String {
-    let mut said = String::new();
+    let mut text_so_far = String::new();
     for cause in error.chain() {
-        let of_client = cause.downcast_ref::<ClientError>();
-        let text = of_client.map_or_else(|| cause.to_string(), of_gateway);
+        let client_error = cause.downcast_ref::<ClientError>();
+        let text = client_error.map_or_else(|| cause.to_string(), describe_client_error);
         // Skip a cause whose text is already in the message: many errors quote their own cause.
-        if !said.contains(&text) {
-            said = if said.is_empty() { text } else { format!("{said}: {text}") };
+        if !text_so_far.contains(&text) {
+            text_so_far = if text_so_far.is_empty() { text } else { format!("{text_so_far}: {text}") };
         }
-        if of_client.is_some() {
+        if client_error.is_some() {
             break;
         }
     }
-    said
+    text_so_far
 }
 
-fn of_gateway(error: &ClientError) -> String {
+fn describe_client_error(error: &ClientError) -> String {
     match error {
         ClientError::Io(cause) if cause.kind() == ErrorKind::PermissionDenied => {
             "permission denied on the admin socket: run the command with sudo".to_owned()
@@ -45,13 +45,14 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
     if !geteuid().is_root() && has_service(&service::root()) {
         return Some("The gateway runs as a service on this machine: use sudo.".to_owned());
     }
-    let for_service = if can_read_installed() { elsewhere(asked, Path::new(CONFIGURATION)) } else { None };
+    let for_service =
+        if can_read_installed() { other_socket_hint(asked, Path::new(CONFIGURATION)) } else { None };
     let by_hand = "If it is, give this command the gateway's --config or --data-dir.";
     for_service.or_else(|| Some(by_hand.to_owned()))
 }
 
 /// A hint, if the service with this configuration listens on another socket than `asked`.
-fn elsewhere(asked: &str, config: &Path) -> Option<String> {
+fn other_socket_hint(asked: &str, config: &Path) -> Option<String> {
     let service = SettingsArgs { config: Some(config.to_owned()), ..SettingsArgs::default() };
     let settings = service.load().ok()?.settings;
     (settings.admin.socket.as_os_str() != asked).then(|| {
@@ -62,7 +63,7 @@ fn elsewhere(asked: &str, config: &Path) -> Option<String> {
 }
 
 fn has_service(root: &Path) -> bool {
-    service::Unit::installed(root).is_some()
+    service::SystemdUnit::installed(root).is_some()
 }
 
 #[cfg(test)]
@@ -74,20 +75,20 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let config = folder.path().join("tidegate.toml");
         std::fs::write(&config, "[store]\ndata_dir = '/mnt/usb/tidegate'\n").unwrap();
-        let said = elsewhere("/var/lib/tidegate/admin.sock", &config).unwrap();
+        let text_so_far = other_socket_hint("/var/lib/tidegate/admin.sock", &config).unwrap();
         let add = format!("add --config {}: its data is in /mnt/usb/tidegate", config.display());
-        assert!(said.contains(&add), "{said}");
-        assert_eq!(elsewhere("/mnt/usb/tidegate/admin.sock", &config), None);
-        assert_eq!(elsewhere("/var/lib/tidegate/admin.sock", &folder.path().join("none")), None);
+        assert!(text_so_far.contains(&add), "{text_so_far}");
+        assert_eq!(other_socket_hint("/mnt/usb/tidegate/admin.sock", &config), None);
+        assert_eq!(other_socket_hint("/var/lib/tidegate/admin.sock", &folder.path().join("none")), None);
     }
 
     #[test]
     fn each_cause_is_said_once_and_without_the_wrapping_of_an_answer() {
         let io = |kind, text: &str| ClientError::Io(std::io::Error::new(kind, text.to_owned()));
-        let refused = ClientError::Refused { code: 409, body: r#"{"error":"it is full"}"#.into() };
+        let refused = ClientError::ErrorStatus { code: 409, body: r#"{"error":"it is full"}"#.into() };
         let wrapped =
             anyhow::Error::from(std::io::Error::other("no such disk")).context("the file cannot be read");
-        for (error, said) in [
+        for (error, text_so_far) in [
             (io(ErrorKind::Other, "pump-1 does not answer").into(), "pump-1 does not answer"),
             (
                 ClientError::Io(ErrorKind::TimedOut.into()).into(),
@@ -100,7 +101,7 @@ mod tests {
             (refused.into(), "it is full"),
             (wrapped, "the file cannot be read: no such disk"),
         ] {
-            assert_eq!(message(&error), said);
+            assert_eq!(message(&error), text_so_far);
         }
     }
 }

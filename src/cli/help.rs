@@ -3,7 +3,7 @@
 
 use clap::{Arg, Command};
 
-use crate::output::Screen;
+use crate::output::TerminalSize;
 use crate::remote::via_upstream::REMOTE_HEADING;
 use crate::setup::init::RARE_FLAGS;
 
@@ -39,7 +39,7 @@ pub fn command() -> Command {
     let args: Vec<_> = std::env::args_os().skip(1).collect();
     let is_short = args.is_empty() || args.iter().any(|arg| arg == "-h");
     let program = crate::command();
-    if is_short && Screen::stdout().is_some() {
+    if is_short && TerminalSize::stdout().is_some() {
         return program.override_help(summary()).mut_subcommands(|command| command.mut_args(shortened));
     }
     let template = grouped_template(&program);

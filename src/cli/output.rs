@@ -5,7 +5,7 @@
 use std::io::{self, BufRead};
 use std::os::fd::AsFd;
 
-use tidegate_model::refusals::text::is_unprintable;
+use tidegate_model::rejections::text::is_unprintable;
 use tidegate_model::text::table::width;
 use tidegate_model::text::without_errno;
 use tidegate_model::text::wrap::{COLUMNS, fitted, hanging};
@@ -17,13 +17,13 @@ const ROWS: usize = 24;
 
 /// The size of a terminal. A terminal of smaller or unknown size counts as 80 x 24.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Screen {
+pub(crate) struct TerminalSize {
     pub columns: usize,
     /// Lines that stay in view above the next prompt.
     pub lines: usize,
 }
 
-impl Screen {
+impl TerminalSize {
     /// The size of the terminal on standard output, or `None` for a pipe or file.
     pub(crate) fn stdout() -> Option<Self> {
         Self::of(io::stdout())
@@ -39,22 +39,22 @@ impl Screen {
 
 /// The width for a table on standard output.
 pub(crate) fn columns() -> usize {
-    Screen::stdout().map_or(COLUMNS, |screen| screen.columns)
+    TerminalSize::stdout().map_or(COLUMNS, |screen| screen.columns)
 }
 
 /// A time as a column of a list. In a pipe its zone is the suffix `Z`, since scripts count the columns.
-pub(crate) fn time_column(time: String, screen: Option<Screen>) -> String {
+pub(crate) fn time_column(time: String, screen: Option<TerminalSize>) -> String {
     if screen.is_some() { time } else { time.replace(" UTC", "Z") }
 }
 
 /// Writes lines to standard output.
 pub fn show(text: &str) -> anyhow::Result<()> {
-    say(&fit(text, Screen::stdout()))
+    say(&fit(text, TerminalSize::stdout()))
 }
 
 /// As [`show`]. If the text scrolls on a terminal, `verdict` follows as its last line.
 pub(crate) fn show_with_verdict(text: &str, verdict: &str) -> anyhow::Result<()> {
-    let screen = Screen::stdout();
+    let screen = TerminalSize::stdout();
     let text = fit(text, screen);
     if screen.is_some_and(|screen| text.lines().count() > screen.lines) {
         return say(&format!("{text}\n{}", fit(verdict, screen)));
@@ -64,7 +64,7 @@ pub(crate) fn show_with_verdict(text: &str, verdict: &str) -> anyhow::Result<()>
 
 /// Writes a configuration to standard output. On a terminal its comments are wrapped, and it stays valid.
 pub(crate) fn show_toml(text: &str) -> anyhow::Result<()> {
-    match Screen::stdout() {
+    match TerminalSize::stdout() {
         Some(screen) => say(&text.lines().map(|line| toml_line(line, screen.columns)).collect::<String>()),
         None => say(text),
     }
@@ -91,24 +91,24 @@ pub(crate) fn show_json(json: &str) -> anyhow::Result<()> {
 }
 
 /// Writes lines to standard error.
-pub fn note(text: &str) {
-    eprint!("{}", fit(&without_errno(text), Screen::of(io::stderr())));
+pub fn show_notice(text: &str) {
+    eprint!("{}", fit(&without_errno(text), TerminalSize::of(io::stderr())));
 }
 
 /// Writes an error or a warning to standard error.
 pub fn complain(text: &str) {
-    note(&format!("tidegate: {text}\n"));
+    show_notice(&format!("tidegate: {text}\n"));
 }
 
 /// Asks on standard error, and reads the reply. Anything but yes is no.
 pub(crate) fn confirm(question: &str) -> io::Result<bool> {
-    eprint!("{} ", fit(&format!("{question} [y/N]"), Screen::of(io::stderr())).trim_end());
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer)?;
-    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+    eprint!("{} ", fit(&format!("{question} [y/N]"), TerminalSize::of(io::stderr())).trim_end());
+    let mut reply = String::new();
+    io::stdin().lock().read_line(&mut reply)?;
+    Ok(matches!(reply.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
-fn fit(text: &str, screen: Option<Screen>) -> String {
+fn fit(text: &str, screen: Option<TerminalSize>) -> String {
     screen.map_or_else(|| text.to_owned(), |screen| fitted(text, screen.columns))
 }
 

@@ -1,12 +1,12 @@
 //! Recognizes the configuration that the Debian package installs, before anybody has set a gateway up in it.
 
 use tidegate_files::text;
-use tidegate_settings::Loaded;
+use tidegate_settings::LoadedConfig;
 
 const PACKAGED_CONFIG: &str = include_str!("../../cross/debian/tidegate.toml");
 
 /// Whether the package's unchanged file is the only one that was read.
-pub(crate) fn is_only_file(loaded: &Loaded) -> bool {
+pub(crate) fn is_only_file(loaded: &LoadedConfig) -> bool {
     let [file] = &loaded.files[..] else { return false };
     // Compare only a regular file with the package's: a pipe can be read only once.
     file.is_file() && text::read(file, text::FILE_BYTES_MAX).is_ok_and(|text| is_unchanged(&text))

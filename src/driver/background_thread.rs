@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidegate_admin::http::listener::Certificate;
+use tidegate_admin::http::listener::CertificateSource;
 use tidegate_bridge::io::port::PortRequests;
 
 use tidegate_admin::request::Requester;
-use tidegate_admin::{AdminOptions, Owner};
-use tidegate_bridge::io::{LinkClock, Thread};
+use tidegate_admin::{AdminOptions, RouteResources};
+use tidegate_bridge::io::{LinkClock, RuntimeThread};
 use tidegate_model::BrokerConfig;
 use tidegate_settings::Settings;
 use tidegate_store::StoreTools;
@@ -20,7 +20,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{error, warn};
 
-use crate::links::tasks::{self, LinkContext, Request};
+use crate::links::tasks::{self, LinkContext, LinkTaskRequest};
 
 /// Threads for name lookups.
 const BLOCKING_THREADS_MAX: usize = 8;
@@ -33,7 +33,7 @@ pub struct BackgroundThread {
 
 /// The channels and settings that the background thread needs.
 #[derive(Debug)]
-pub struct BackgroundParts {
+pub struct BackgroundThreadInputs {
     /// Where bridges ask for a port.
     pub ports: PortRequests,
     /// The admin interface's access to the store.
@@ -43,11 +43,11 @@ pub struct BackgroundParts {
     /// Becomes true when everything is to stop.
     pub stop: watch::Receiver<bool>,
     /// The requests to start and end links.
-    pub requests: mpsc::Receiver<Request>,
+    pub requests: mpsc::Receiver<LinkTaskRequest>,
     /// The clock for the links' timers.
     pub clock: LinkClock,
     /// The web UI's TLS certificate; `None` if it is served without TLS.
-    pub certificate: Option<Arc<dyn Certificate>>,
+    pub certificate: Option<Arc<dyn CertificateSource>>,
     /// The file in which the web UI changes users.
     pub web_ui_password_file: PathBuf,
     /// The broker's configuration, against which the admin interface checks topics.
@@ -58,7 +58,7 @@ pub struct BackgroundParts {
 ///
 /// # Errors
 /// If the thread cannot be spawned.
-pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<BackgroundThread> {
+pub fn start(settings: &Settings, parts: BackgroundThreadInputs) -> io::Result<BackgroundThread> {
     let admin = AdminOptions {
         socket: settings.admin.socket.clone(),
         http: settings.admin.http,
@@ -68,7 +68,7 @@ pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<Backgrou
         arguments: settings.admin.arguments.clone().into(),
     };
 
-    let event_thread = Thread::current();
+    let event_thread = RuntimeThread::current();
     let (done_tx, done) = oneshot::channel();
     std::thread::Builder::new().name("side".into()).spawn(move || {
         let builder = Builder::new_current_thread()
@@ -88,14 +88,22 @@ pub fn start(settings: &Settings, parts: BackgroundParts) -> io::Result<Backgrou
     Ok(BackgroundThread { done })
 }
 
-async fn run(admin: AdminOptions, parts: BackgroundParts, event_thread: Thread) {
+async fn run(admin: AdminOptions, parts: BackgroundThreadInputs, event_thread: RuntimeThread) {
     let mut tasks = tokio::task::JoinSet::new();
-    let BackgroundParts {
-        ports, tools, broker, mut stop, requests, clock, web_ui_password_file, limits, ..
+    let BackgroundThreadInputs {
+        ports,
+        tools,
+        broker,
+        mut stop,
+        requests,
+        clock,
+        web_ui_password_file,
+        limits,
+        ..
     } = parts;
     let context = LinkContext { ports, clock, broker: broker.clone(), event_thread };
     tasks.spawn_local(tasks::serve(requests, context, stop.clone()));
-    let owner = Owner { tools, web_ui_password_file, limits };
+    let owner = RouteResources { tools, web_ui_password_file, limits };
     let shutdown = stop.clone();
     tasks.spawn_local(async move {
         let socket = admin.socket.clone();

@@ -7,16 +7,18 @@ use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256};
 use tidegate_broker::Broker;
-use tidegate_broker::mosquitto_db::{self, Bridge, Listener, Plan, Progress, ReadError, Source, Takeover};
+use tidegate_broker::mosquitto_db::{
+    self, DatabaseFile, ReadError, Takeover, TakeoverBridge, TakeoverListener, TakeoverPlan, TakeoverProgress,
+};
 use tidegate_files::rights;
-use tidegate_model::{Recovered, StoreEvent};
+use tidegate_model::{RecoveredState, StoreEvent};
 use tidegate_settings::{Endpoint, Settings};
 use tidegate_store::Store;
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
 use crate::RunError;
-use crate::reactor::Clock;
+use crate::reactor::ProcessClock;
 
 /// Bytes that are read at a time for the digest.
 const READ_BYTES: usize = 64 << 10;
@@ -49,16 +51,16 @@ pub enum TakeoverError {
 }
 
 /// What a start does with Mosquitto's file.
-pub enum Decision {
+pub enum TakeoverDecision {
     /// There is nothing to take over.
     Nothing,
     /// The file is not read, because the store was in use before the file got its content.
     LeaveOut,
-    TakeOver(Box<Pending>),
+    TakeOver(Box<PendingTakeover>),
 }
 
 /// A takeover that has to begin or continue.
-pub struct Pending {
+pub struct PendingTakeover {
     path: PathBuf,
     size: u64,
     takeover: Takeover<OpenFile>,
@@ -76,7 +78,7 @@ impl OpenFile {
     }
 }
 
-impl Source for OpenFile {
+impl DatabaseFile for OpenFile {
     fn size(&self) -> u64 {
         self.size
     }
@@ -90,12 +92,12 @@ impl Source for OpenFile {
 ///
 /// # Errors
 /// If starting would lose what the file holds.
-pub fn decide(settings: &Settings, recovered: &Recovered) -> Result<Decision, RunError> {
-    let Some(path) = &settings.mosquitto_db else { return Ok(Decision::Nothing) };
+pub fn decide(settings: &Settings, recovered: &RecoveredState) -> Result<TakeoverDecision, RunError> {
+    let Some(path) = &settings.mosquitto_db else { return Ok(TakeoverDecision::Nothing) };
     let failed = |error| RunError::MosquittoDb(path.clone(), error);
     let file = path.display();
     let store = settings.store_path.display();
-    let stored = Progress::stored(recovered);
+    let stored = TakeoverProgress::stored(recovered);
     let found = match open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         found => Some(found),
@@ -107,7 +109,7 @@ pub fn decide(settings: &Settings, recovered: &Recovered) -> Result<Decision, Ru
                 return Err(unreadable(path, &ReadError::Sqlite));
             }
             warn!("{file} is not taken over, because it is an SQLite database. Move the file away");
-            return Ok(Decision::Nothing);
+            return Ok(TakeoverDecision::Nothing);
         }
         (Some(stored), found) if stored.is_finished => {
             let has_changed = match found {
@@ -122,9 +124,9 @@ pub fn decide(settings: &Settings, recovered: &Recovered) -> Result<Decision, Ru
                     "{file} has changed since it was taken over, and is not read again. Move it away, or \
                      remove the store {store} with all that it holds to take the file over anew"
                 );
-                return Ok(Decision::LeaveOut);
+                return Ok(TakeoverDecision::LeaveOut);
             }
-            return Ok(Decision::Nothing);
+            return Ok(TakeoverDecision::Nothing);
         }
         (None, None) => {
             if mosquitto_db::is_unused(recovered) {
@@ -133,23 +135,23 @@ pub fn decide(settings: &Settings, recovered: &Recovered) -> Result<Decision, Ru
                      store.mosquitto_db before clients connect"
                 );
             }
-            return Ok(Decision::Nothing);
+            return Ok(TakeoverDecision::Nothing);
         }
         (None, Some(Ok((source, _)))) if source.size == 0 => {
             warn!("{file} is empty, so nothing is taken over");
-            return Ok(Decision::Nothing);
+            return Ok(TakeoverDecision::Nothing);
         }
         (None, Some(_)) if !mosquitto_db::is_unused(recovered) => {
             warn!(
                 "{file} is not taken over, because the store is in use already. Move the file away, or \
                  remove the store {store} with all that it holds to take the file over"
             );
-            return Ok(Decision::LeaveOut);
+            return Ok(TakeoverDecision::LeaveOut);
         }
         (_, Some(Err(error))) => {
             return Err(failed(TakeoverError::Unreadable(rights::cannot_read(path, &error))));
         }
-        (None, Some(Ok((source, digest)))) => (source, Progress::new(digest)),
+        (None, Some(Ok((source, digest)))) => (source, TakeoverProgress::new(digest)),
         (Some(stored), Some(Ok((source, digest)))) if digest == stored.digest => {
             info!("the takeover of {file} was interrupted, and continues behind {stored}");
             (source, stored)
@@ -159,10 +161,10 @@ pub fn decide(settings: &Settings, recovered: &Recovered) -> Result<Decision, Ru
     let size = source.size;
     let takeover = Takeover::new(source, plan(settings), progress, &settings.limits);
     let takeover = takeover.map_err(|error| unreadable(path, &error))?;
-    Ok(Decision::TakeOver(Box::new(Pending { path: path.clone(), size, takeover })))
+    Ok(TakeoverDecision::TakeOver(Box::new(PendingTakeover { path: path.clone(), size, takeover })))
 }
 
-impl Pending {
+impl PendingTakeover {
     /// Runs the takeover, and returns when it is durable. `wake` is the store's signal for events.
     ///
     /// # Errors
@@ -172,7 +174,7 @@ impl Pending {
         broker: &mut Broker,
         store: &Store,
         wake: &Notify,
-        clock: Clock,
+        clock: ProcessClock,
     ) -> Result<(), RunError> {
         info!(bytes = self.size, "taking over {}", self.path.display());
         loop {
@@ -224,7 +226,12 @@ impl Pending {
 }
 
 /// Submits the broker's batch, and waits until it is durable.
-async fn write(broker: &mut Broker, store: &Store, wake: &Notify, clock: Clock) -> Result<(), RunError> {
+async fn write(
+    broker: &mut Broker,
+    store: &Store,
+    wake: &Notify,
+    clock: ProcessClock,
+) -> Result<(), RunError> {
     let asked = broker.write_at_once();
     if let Some(batch) = broker.take_batch(clock.now()) {
         store.submit(batch);
@@ -267,20 +274,20 @@ fn is_newer_than_store(file: &Path, store: &Path) -> bool {
     created.ok().is_none_or(|created| created < written)
 }
 
-fn plan(settings: &Settings) -> Plan {
+fn plan(settings: &Settings) -> TakeoverPlan {
     let bridges = settings.bridges.iter().map(|link| {
         let client = format!("local.{}", link.client_id);
         let pattern = link.mosquitto_client_id.clone().unwrap_or_else(|| client.clone());
-        Bridge { name: link.bridge().to_owned(), pattern, client }
+        TakeoverBridge { name: link.bridge().to_owned(), pattern, client }
     });
-    let listeners = settings.listeners.iter().map(|listener| Listener {
+    let listeners = settings.listeners.iter().map(|listener| TakeoverListener {
         port: if let Endpoint::Ip(address) = listener.endpoint { Some(address.port()) } else { None },
         name: listener.name.as_deref().map(Into::into),
         has_users: settings.access.authenticates()
             || listener.trusts_user_names
             || listener.tls.as_ref().is_some_and(|tls| tls.user.is_some()),
     });
-    Plan { bridges: bridges.collect(), listeners: listeners.collect() }
+    TakeoverPlan { bridges: bridges.collect(), listeners: listeners.collect() }
 }
 
 fn unreadable(path: &Path, error: &ReadError) -> RunError {

@@ -19,9 +19,9 @@ const WATCHDOG_BEAT_MIN: Duration = Duration::from_millis(10);
 /// The handlers of the signals that this process watches. Without them SIGHUP, SIGUSR1 and SIGUSR2 would end
 /// the process, and SIGTERM would be ignored where it is PID 1 of a container.
 #[derive(Debug)]
-pub(crate) struct Signals(Option<[Signal; 5]>);
+pub(crate) struct SignalHandlers(Option<[Signal; 5]>);
 
-impl Signals {
+impl SignalHandlers {
     /// Installs the handlers.
     pub(crate) fn watch() -> Self {
         let kinds = [

@@ -3,7 +3,7 @@
 use rustls::{AlertDescription, CertRevocationListError, CertificateError};
 use tidegate_model::text::{instant, name};
 
-use crate::listed::ShortKey;
+use crate::listed::ShortRsaKey;
 use crate::signatures;
 
 /// The most alternative names of a certificate that a message lists.
@@ -27,7 +27,7 @@ pub fn of_certificate(error: &CertificateError) -> String {
             let more = if presented.len() > NAMES_MAX { " and more" } else { "" };
             return format!("is valid only for {}{more}", names.join(", "));
         }
-        Other(other) if other.0.is::<ShortKey>() => return ShortKey.to_string(),
+        Other(other) if other.0.is::<ShortRsaKey>() => return ShortRsaKey.to_string(),
         Other(other) => other.0.downcast_ref().map_or(MALFORMED, of_chain),
         NotValidForName | NotValidForNameContext { .. } => "does not have that name",
         Expired => "has expired",

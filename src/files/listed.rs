@@ -14,19 +14,19 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::x509::X509Version;
 
 use crate::chain::is_issuer;
-use crate::legacy::{Crls, RSA_BITS_MIN, check_validity, has_short_key, may_be_self_signed, parse};
+use crate::legacy::{IssuerCrls, RSA_BITS_MIN, check_validity, has_short_key, may_be_self_signed, parse};
 use crate::names::common_names;
 
 /// An entry of a CA file that a peer has presented as its own certificate.
 #[derive(Clone, Copy, Debug)]
-pub struct Listed<'a>(&'a CertificateDer<'a>);
+pub struct ListedCertificate<'a>(&'a CertificateDer<'a>);
 
 /// The rejection of a listed certificate whose key signs no handshake that ring verifies.
 #[derive(Debug, thiserror::Error)]
 #[error("has an RSA key of fewer than {RSA_BITS_MIN} bits: make a longer key, and a certificate for it")]
-pub(crate) struct ShortKey;
+pub(crate) struct ShortRsaKey;
 
-impl<'a> Listed<'a> {
+impl<'a> ListedCertificate<'a> {
     /// The one among the `entries` of a CA file that is `der`.
     pub fn find(entries: &'a [CertificateDer<'a>], der: &[u8]) -> Option<Self> {
         entries.iter().find(|entry| entry.as_ref() == der).map(Self)
@@ -51,7 +51,7 @@ impl<'a> Listed<'a> {
         let certificate = parse(self.0).ok().filter(|it| is_issuer(it, it))?;
         // Reject a short RSA key first, and by name: ring cannot verify the certificate's self-signature either.
         if has_short_key(&certificate) {
-            return Some(Err(CertificateError::Other(OtherError(Arc::new(ShortKey))).into()));
+            return Some(Err(CertificateError::Other(OtherError(Arc::new(ShortRsaKey))).into()));
         }
         may_be_self_signed(&certificate).then(|| check_device(&certificate, crls, now))
     }
@@ -84,7 +84,7 @@ fn check_device(
     if crls.is_empty() {
         return Ok(());
     }
-    let own = Crls::of(certificate, crls);
+    let own = IssuerCrls::issued_by(certificate, crls);
     own.check_unlisted(certificate)?;
     if certificate.version() == X509Version::V3 { own.check_complete() } else { own.check_current(now) }
 }

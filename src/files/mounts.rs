@@ -42,9 +42,9 @@ pub fn upper_folder(path: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 fn upper_folder_in(mounted: &str, path: &Path) -> Option<PathBuf> {
-    let holding = mounted.lines().filter_map(Mount::read).filter(|mount| path.starts_with(&mount.point));
+    let containing = mounted.lines().filter_map(Mount::read).filter(|mount| path.starts_with(&mount.point));
     // Take the longest mount point. Of two equal ones `max_by_key` takes the later, which is on top.
-    let innermost = holding.max_by_key(|mount| mount.point.as_os_str().len())?;
+    let innermost = containing.max_by_key(|mount| mount.point.as_os_str().len())?;
     innermost.options.split(',').find_map(|option| option.strip_prefix("upperdir=")).map(unescaped)
 }
 
@@ -70,7 +70,7 @@ fn missing_in(wanted: &str, mounted: &str, folder: &Path) -> Option<PathBuf> {
     let point =
         points.filter(|point| folder.starts_with(point)).max_by_key(|point| point.as_os_str().len())?;
     let mounts: Vec<Mount> = mounted.lines().filter_map(Mount::read).collect();
-    let is_mounted = mounts.iter().any(|mount| mount.point == point && !mount.is_itself(&mounts));
+    let is_mounted = mounts.iter().any(|mount| mount.point == point && !mount.is_self_bind_mount(&mounts));
     (!is_mounted && point != Path::new("/")).then_some(point)
 }
 
@@ -100,7 +100,7 @@ impl<'a> Mount<'a> {
     }
 
     /// Whether this is a bind mount of a folder on itself, as systemd makes for a service.
-    fn is_itself(&self, all: &[Self]) -> bool {
+    fn is_self_bind_mount(&self, all: &[Self]) -> bool {
         let below = all.iter().find(|mount| mount.id == self.parent && mount.device == self.device);
         below.is_some_and(|below| {
             self.point.strip_prefix(&below.point).is_ok_and(|way| below.root.join(way) == self.root)

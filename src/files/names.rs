@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use data_encoding::HEXUPPER;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::objects::oid_registry;

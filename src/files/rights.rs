@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Access;
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid, getgroups};
-use tidegate_model::refusals::text::word;
+use tidegate_model::rejections::text::word;
 
 use crate::accounts::{self, Group};
 use crate::mounts::MissingDisk;
@@ -142,7 +142,7 @@ fn hand_over(path: &Path, found: &fs::Metadata) -> Vec<String> {
     let name = shell_word(path);
     // Name the group explicitly: `chown USER:` fails for a user that has only a number.
     let owner = format!("{}:{}", user_name(geteuid().as_raw()), group_name(getegid().as_raw()));
-    let option = if holds_a_store_and_no_key(path) { "-R " } else { "" };
+    let option = if contains_store_and_no_key(path) { "-R " } else { "" };
     let mut commands = vec![format!("chown {option}{owner} {name}")];
     let needed = if found.is_dir() { 0o700 } else { 0o600 };
     if found.mode() & needed != needed {
@@ -157,7 +157,7 @@ fn hand_over(path: &Path, found: &fs::Metadata) -> Vec<String> {
 }
 
 /// Whether the folder contains a store but no key, PEM file or subfolder, so that `chown -R` is safe.
-fn holds_a_store_and_no_key(folder: &Path) -> bool {
+fn contains_store_and_no_key(folder: &Path) -> bool {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     let has = |extension: &str| files.iter().any(|file| file.extension().is_some_and(|it| it == extension));

@@ -26,15 +26,15 @@ pub enum TextError {
     TooLarge(u64),
     /// The bytes are no text.
     #[error(transparent)]
-    NotText(#[from] Unreadable),
+    NotText(#[from] UnreadableText),
 }
 
 impl TextError {
     /// What is wrong with the file at `path`, with the command that opens it to this user if that helps.
-    pub fn explain(self, path: &Path) -> Unreadable {
+    pub fn explain(self, path: &Path) -> UnreadableText {
         match self {
-            Self::Io(error) => Unreadable { line: 0, what: cannot_read(path, &error) },
-            Self::TooLarge(_) => Unreadable { line: 0, what: self.to_string() },
+            Self::Io(error) => UnreadableText { line: 0, what: cannot_read(path, &error) },
+            Self::TooLarge(_) => UnreadableText { line: 0, what: self.to_string() },
             Self::NotText(fault) => fault,
         }
     }
@@ -42,14 +42,14 @@ impl TextError {
 
 /// What is wrong with a text file, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unreadable {
+pub struct UnreadableText {
     /// The first line that is wrong, from 1; 0: the file as a whole.
     pub line: usize,
     /// What is wrong and what to do. Follows the name of the file.
     pub what: String,
 }
 
-impl fmt::Display for Unreadable {
+impl fmt::Display for UnreadableText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             0 => f.write_str(&self.what),
@@ -58,7 +58,7 @@ impl fmt::Display for Unreadable {
     }
 }
 
-impl std::error::Error for Unreadable {}
+impl std::error::Error for UnreadableText {}
 
 const REMEDY: &str = "save the file as UTF-8";
 
@@ -96,14 +96,15 @@ fn bounded(input: impl Read, bytes_max: u64) -> Result<Vec<u8>, TextError> {
 ///
 /// # Errors
 /// If the bytes are invalid, have a NUL, or separate their lines only by CR. The error includes the remedy.
-pub fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
+pub fn decode(bytes: &[u8]) -> Result<String, UnreadableText> {
     let mut decoder = UTF_8.new_decoder();
     let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
     let mut text = String::with_capacity(room.unwrap_or_default());
     let (result, taken) = decoder.decode_to_string_without_replacement(bytes, &mut text, true);
 
-    let whole = |what: &str| Err(Unreadable { line: 0, what: what.to_owned() });
-    let after = |before: &str, what: String| Err(Unreadable { line: before.matches('\n').count() + 1, what });
+    let whole = |what: &str| Err(UnreadableText { line: 0, what: what.to_owned() });
+    let after =
+        |before: &str, what: String| Err(UnreadableText { line: before.matches('\n').count() + 1, what });
     if let Some((before, _)) = text.split_once('\0') {
         if bytes.iter().all(|byte| *byte == 0) {
             return whole(
@@ -144,10 +145,10 @@ pub fn decode(bytes: &[u8]) -> Result<String, Unreadable> {
 ///
 /// # Errors
 /// Also if the line has the mark of UTF-16, which cannot be split in that way.
-pub fn decode_line(bytes: &[u8]) -> Result<String, Unreadable> {
+pub fn decode_line(bytes: &[u8]) -> Result<String, UnreadableText> {
     if Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8) {
         let what = format!("is in UTF-16; {REMEDY}, or convert it: iconv -f UTF-16 -t UTF-8 FILE > NEWFILE");
-        return Err(Unreadable { line: 0, what });
+        return Err(UnreadableText { line: 0, what });
     }
     decode(bytes)
 }

@@ -16,7 +16,7 @@ pub struct Validity {
 
 /// How near the expiry is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Urgency {
+pub enum ExpiryUrgency {
     /// Less than a quarter of the lifetime and less than 21 days are left.
     Notice,
     /// Less than a twelfth of the lifetime and less than 7 days are left, or nothing.
@@ -30,13 +30,13 @@ impl Validity {
     }
 
     /// How near the expiry is at the date `now`; `None` if it is not worth a message yet.
-    pub fn urgency(self, now: u64) -> Option<Urgency> {
+    pub fn urgency(self, now: u64) -> Option<ExpiryUrgency> {
         let left = self.until.saturating_sub(now);
         let is_below = |share: u64, days: u64| left < (self.lifetime() / share).min(days * DAY_MILLIS);
         if left == 0 || is_below(12, 7) {
-            return Some(Urgency::Warning);
+            return Some(ExpiryUrgency::Warning);
         }
-        is_below(4, 21).then_some(Urgency::Notice)
+        is_below(4, 21).then_some(ExpiryUrgency::Notice)
     }
 }
 
@@ -52,10 +52,13 @@ mod tests {
         {
             let validity = Validity { from: HOUR, until: HOUR + days * DAY_MILLIS };
             let at = |left| validity.urgency(validity.until - left);
-            assert_eq!((at(notice_hours * HOUR), at(notice_hours * HOUR - 1)), (None, Some(Urgency::Notice)));
-            assert_eq!(at(warning_hours * HOUR), Some(Urgency::Notice));
-            assert_eq!(at(warning_hours * HOUR - 1), Some(Urgency::Warning));
+            assert_eq!(
+                (at(notice_hours * HOUR), at(notice_hours * HOUR - 1)),
+                (None, Some(ExpiryUrgency::Notice))
+            );
+            assert_eq!(at(warning_hours * HOUR), Some(ExpiryUrgency::Notice));
+            assert_eq!(at(warning_hours * HOUR - 1), Some(ExpiryUrgency::Warning));
         }
-        assert_eq!(Validity { from: 9, until: 5 }.urgency(9), Some(Urgency::Warning));
+        assert_eq!(Validity { from: 9, until: 5 }.urgency(9), Some(ExpiryUrgency::Warning));
     }
 }

@@ -20,7 +20,7 @@ pub const PAGE_ENTRY_BYTES: usize = 256;
 pub const USER_PROPERTY_BYTES: usize = 96;
 
 /// One client's table may use the free bytes of its pool divided by this number.
-const FAIR_PART: usize = 16;
+const FAIR_SHARE_DIVISOR: usize = 16;
 
 /// A limit in bytes, and what is charged against it. Clones are the same pool.
 #[derive(Clone, Debug)]
@@ -88,15 +88,15 @@ impl Pool {
 
     /// Whether `bytes` more fit and leave the pool's limit divided by `divisor` free for more important uses.
     #[inline]
-    pub fn has_room_above(&self, bytes: usize, part: usize) -> bool {
-        self.has_room(bytes.saturating_add(self.0.max / part))
+    pub fn has_room_above(&self, bytes: usize, divisor: usize) -> bool {
+        self.has_room(bytes.saturating_add(self.0.max / divisor))
     }
 
     /// Whether one client's table may grow to `bytes`. The fuller the pool, the smaller the tables, so a few
     /// clients cannot use all of it.
     #[inline]
     pub fn has_fair_room(&self, bytes: usize) -> bool {
-        bytes <= self.free() / FAIR_PART
+        bytes <= self.free() / FAIR_SHARE_DIVISOR
     }
 }
 

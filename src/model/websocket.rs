@@ -44,7 +44,7 @@ pub enum DataFrame {
 
 /// The result of unframing received bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct UnframeOutcome {
     /// Bytes of payload, at the front of the buffer now.
     pub payload: usize,
     /// The close code, if the peer has closed the connection or violated the protocol.
@@ -112,7 +112,7 @@ impl Framing {
 
     /// Unframes what was received: the payload moves to the front of `bytes`. The pongs for pings are appended to
     /// `responses`.
-    pub fn take(&mut self, bytes: &mut [u8], answers: &mut Vec<u8>) -> Taken {
+    pub fn take(&mut self, bytes: &mut [u8], responses: &mut Vec<u8>) -> UnframeOutcome {
         let mut read = 0;
         let mut payload = 0;
         while read < bytes.len() && !self.ended {
@@ -121,7 +121,7 @@ impl Framing {
                     Ok(used) => read += used,
                     Err(code) => return self.end(payload, code),
                 }
-                if let Some(code) = self.frame_end(answers) {
+                if let Some(code) = self.frame_end(responses) {
                     return self.end(payload, code);
                 }
                 continue;
@@ -137,28 +137,28 @@ impl Framing {
                 self.control.extend_from_slice(&bytes[read..read + n]);
             }
             read += n;
-            if let Some(code) = self.frame_end(answers) {
+            if let Some(code) = self.frame_end(responses) {
                 return self.end(payload, code);
             }
         }
-        Taken { payload, end: None }
+        UnframeOutcome { payload, end: None }
     }
 
-    fn end(&mut self, payload: usize, code: u16) -> Taken {
+    fn end(&mut self, payload: usize, code: u16) -> UnframeOutcome {
         self.ended = true;
-        Taken { payload, end: Some(code) }
+        UnframeOutcome { payload, end: Some(code) }
     }
 
     /// Begins or continues to read a frame header. Returns the bytes consumed, or the close code for a
     /// violation.
     fn head(&mut self, bytes: &[u8]) -> Result<usize, u16> {
-        let held = usize::from(self.head_bytes);
-        let n = bytes.len().min(FRAME_HEAD_BYTES_MAX - held);
-        self.head[held..held + n].copy_from_slice(&bytes[..n]);
-        let mut cursor = Cursor::new(&self.head[..held + n]);
+        let buffered = usize::from(self.head_bytes);
+        let n = bytes.len().min(FRAME_HEAD_BYTES_MAX - buffered);
+        self.head[buffered..buffered + n].copy_from_slice(&bytes[..n]);
+        let mut cursor = Cursor::new(&self.head[..buffered + n]);
         match FrameHeader::parse(&mut cursor) {
             Ok(Some((header, length))) => {
-                let used = cursor.position() as usize - held;
+                let used = cursor.position() as usize - buffered;
                 self.head_bytes = 0;
                 self.begin(&header, length)?;
                 Ok(used)
@@ -212,23 +212,23 @@ impl Framing {
 
     /// Finishes the current frame if it is complete, and responds to a ping. For a close frame, returns the code
     /// to close with.
-    fn frame_end(&mut self, answers: &mut Vec<u8>) -> Option<u16> {
+    fn frame_end(&mut self, responses: &mut Vec<u8>) -> Option<u16> {
         let (kind, 0, _) = self.inside? else { return None };
         self.inside = None;
         let control = std::mem::take(&mut self.control);
         match kind {
             Kind::Data | Kind::Pong => None,
             Kind::Ping => {
-                self.frame(OpCode::Control(Control::Pong), &control, answers);
+                self.frame(OpCode::Control(Control::Pong), &control, responses);
                 None
             }
-            Kind::Close => Some(close_answer(&control)),
+            Kind::Close => Some(close_response_code(&control)),
         }
     }
 }
 
 /// The close code with which to respond to a close frame.
-fn close_answer(payload: &[u8]) -> u16 {
+fn close_response_code(payload: &[u8]) -> u16 {
     let Some((code, reason)) = payload.split_first_chunk::<2>() else {
         return if payload.is_empty() { CLOSE_NORMAL } else { CLOSE_PROTOCOL_ERROR };
     };
@@ -281,11 +281,11 @@ mod tests {
         let mut server = Framing::new(false, 1 << 20);
         let payload: Vec<u8> = (0..70_000_u32).map(|i| i as u8).collect();
         let mut wire = Vec::new();
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         client.message(b"first", &mut wire);
         client.message(&payload, &mut wire);
         assert!(!wire.windows(5).any(|bytes| bytes == b"first"), "what a client sends is masked");
-        let taken = server.take(&mut wire, &mut answers);
+        let taken = server.take(&mut wire, &mut responses);
         assert_eq!((taken.payload, taken.end), (5 + payload.len(), None));
         assert_eq!(&wire[..5], b"first");
         assert!(wire[5..taken.payload] == payload);
@@ -293,11 +293,11 @@ mod tests {
         wire.clear();
         data_head(DataFrame::Binary, true, 3, &mut wire);
         wire.extend(b"abc\x89\x02hi");
-        let taken = client.take(&mut wire, &mut answers);
+        let taken = client.take(&mut wire, &mut responses);
         assert_eq!((&wire[..taken.payload], taken.end), (&b"abc"[..], None));
-        assert_eq!((answers[0], answers[1]), (0x8a, 0x80 | 2), "the ping is answered with a mask");
+        assert_eq!((responses[0], responses[1]), (0x8a, 0x80 | 2), "the ping is answered with a mask");
         let mut masked = Vec::new();
         Framing::of_client(8).message(b"x", &mut masked);
-        assert_eq!(client.take(&mut masked, &mut answers).end, Some(CLOSE_PROTOCOL_ERROR));
+        assert_eq!(client.take(&mut masked, &mut responses).end, Some(CLOSE_PROTOCOL_ERROR));
     }
 }

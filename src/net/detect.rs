@@ -2,7 +2,7 @@
 //! port.
 
 use tidegate_model::Protocol;
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 
 /// The signature of a PROXY protocol header of version 2.
 const PROXY_V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
@@ -55,20 +55,20 @@ impl DetectedProtocol {
 }
 
 /// The rejection for a peer whose first bytes show another protocol than `wanted`, on a port without TLS.
-pub(crate) fn wrong_port(bytes: &[u8], wanted: Protocol) -> Option<(Cause, String)> {
+pub(crate) fn wrong_port(bytes: &[u8], wanted: Protocol) -> Option<(RejectionCause, String)> {
     let spoken = DetectedProtocol::of(bytes)?;
     match (spoken, wanted) {
-        (DetectedProtocol::Tls, _) => Some((Cause::TlsOnPlain, String::new())),
+        (DetectedProtocol::Tls, _) => Some((RejectionCause::TlsOnPlain, String::new())),
         (DetectedProtocol::Mqtt, Protocol::Mqtt) | (DetectedProtocol::Stomp, Protocol::Stomp) => None,
         (DetectedProtocol::Proxy, _) => Some((
-            Cause::OtherProtocol,
+            RejectionCause::OtherProtocol,
             "a PROXY protocol header, and this listener has no proxy_protocol = true".into(),
         )),
         (DetectedProtocol::Http, _) => {
-            Some((Cause::OtherProtocol, format!("an HTTP request, and this port is for {wanted}")))
+            Some((RejectionCause::OtherProtocol, format!("an HTTP request, and this port is for {wanted}")))
         }
         (other, _) => {
-            Some((Cause::OtherProtocol, format!("{}, and this port is for {wanted}", other.name())))
+            Some((RejectionCause::OtherProtocol, format!("{}, and this port is for {wanted}", other.name())))
         }
     }
 }
@@ -98,6 +98,6 @@ mod tests {
         }
         assert_eq!(wrong_port(b"\x10\x13\0\x04MQTT\x04", Protocol::Mqtt), None);
         let (cause, detail) = wrong_port(b"\x10\x13\0\x04MQTT\x04", Protocol::Stomp).unwrap();
-        assert_eq!((cause, &*detail), (Cause::OtherProtocol, "MQTT, and this port is for STOMP"));
+        assert_eq!((cause, &*detail), (RejectionCause::OtherProtocol, "MQTT, and this port is for STOMP"));
     }
 }

@@ -17,7 +17,7 @@ const V1_BYTES_MAX: usize = 107;
 
 /// The result of parsing the bytes of a header that have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Parsed {
+pub enum ParseOutcome {
     /// The header has at least this many more bytes.
     More(usize),
     /// The header is complete, and gives the client's address. `None`: the connection is the proxy's own, or
@@ -34,31 +34,31 @@ pub struct BadHeader;
 ///
 /// # Errors
 /// When `bytes` cannot be the start of a valid header.
-pub fn parse(bytes: &[u8]) -> Result<Parsed, BadHeader> {
+pub fn parse(bytes: &[u8]) -> Result<ParseOutcome, BadHeader> {
     if bytes.len() < PREFIX_BYTES {
         // Reject a wrong prefix at once: a client without a proxy may send less than a header, and would time out.
         let can_begin_with = |start: &[u8]| bytes.iter().zip(start).all(|(byte, wanted)| byte == wanted);
         if !can_begin_with(SIGNATURE) && !can_begin_with(b"PROXY ") {
             return Err(BadHeader);
         }
-        return Ok(Parsed::More(PREFIX_BYTES - bytes.len()));
+        return Ok(ParseOutcome::More(PREFIX_BYTES - bytes.len()));
     }
     if bytes.starts_with(SIGNATURE) { v2(bytes) } else { v1(bytes) }
 }
 
-fn v1(bytes: &[u8]) -> Result<Parsed, BadHeader> {
+fn v1(bytes: &[u8]) -> Result<ParseOutcome, BadHeader> {
     if !bytes.starts_with(b"PROXY ") || bytes.len() > V1_BYTES_MAX {
         return Err(BadHeader);
     }
     let Some(line) = bytes.strip_suffix(b"\r\n") else {
         let room = bytes.len() < V1_BYTES_MAX && !bytes.contains(&b'\n');
         // Ask for one more byte at a time, since a version 1 header does not announce its length.
-        return if room { Ok(Parsed::More(1)) } else { Err(BadHeader) };
+        return if room { Ok(ParseOutcome::More(1)) } else { Err(BadHeader) };
     };
     let line = std::str::from_utf8(line).map_err(|_| BadHeader)?;
     let mut words = line["PROXY ".len()..].split(' ');
     let v6 = match words.next() {
-        Some("UNKNOWN") => return Ok(Parsed::Done(None)),
+        Some("UNKNOWN") => return Ok(ParseOutcome::Done(None)),
         Some("TCP4") => false,
         Some("TCP6") => true,
         _ => return Err(BadHeader),
@@ -76,25 +76,25 @@ fn v1(bytes: &[u8]) -> Result<Parsed, BadHeader> {
     let from_port = port().ok_or(BadHeader)?;
     let _to_port = port().ok_or(BadHeader)?;
     match words.next() {
-        None => Ok(Parsed::Done(Some(SocketAddr::new(from, from_port)))),
+        None => Ok(ParseOutcome::Done(Some(SocketAddr::new(from, from_port)))),
         Some(_) => Err(BadHeader),
     }
 }
 
-fn v2(bytes: &[u8]) -> Result<Parsed, BadHeader> {
+fn v2(bytes: &[u8]) -> Result<ParseOutcome, BadHeader> {
     let Some((fixed, addresses)) = bytes.split_first_chunk::<V2_FIXED_BYTES>() else {
-        return Ok(Parsed::More(V2_FIXED_BYTES - bytes.len()));
+        return Ok(ParseOutcome::More(V2_FIXED_BYTES - bytes.len()));
     };
     let length = usize::from(u16::from_be_bytes([fixed[14], fixed[15]]));
     if V2_FIXED_BYTES + length > HEADER_BYTES_MAX {
         return Err(BadHeader);
     }
     if addresses.len() < length {
-        return Ok(Parsed::More(length - addresses.len()));
+        return Ok(ParseOutcome::More(length - addresses.len()));
     }
     // Report no address for the command LOCAL: the proxy's own connection, such as a health check.
     if fixed[12] == 0x20 {
-        return Ok(Parsed::Done(None));
+        return Ok(ParseOutcome::Done(None));
     }
     // The only other valid value is version 2 with the command PROXY.
     if fixed[12] != 0x21 {
@@ -105,15 +105,15 @@ fn v2(bytes: &[u8]) -> Result<Parsed, BadHeader> {
         // TCP over IPv4.
         0x11 if length >= 12 => {
             let ip: [u8; 4] = addresses[..4].try_into().map_err(|_| BadHeader)?;
-            Ok(Parsed::Done(Some(SocketAddr::new(Ipv4Addr::from(ip).into(), port(8)))))
+            Ok(ParseOutcome::Done(Some(SocketAddr::new(Ipv4Addr::from(ip).into(), port(8)))))
         }
         // TCP over IPv6.
         0x21 if length >= 36 => {
             let ip: [u8; 16] = addresses[..16].try_into().map_err(|_| BadHeader)?;
-            Ok(Parsed::Done(Some(SocketAddr::new(Ipv6Addr::from(ip).into(), port(32)))))
+            Ok(ParseOutcome::Done(Some(SocketAddr::new(Ipv6Addr::from(ip).into(), port(32)))))
         }
         // An unspecified address family, or a Unix socket of the proxy's machine.
-        0x00 | 0x31 => Ok(Parsed::Done(None)),
+        0x00 | 0x31 => Ok(ParseOutcome::Done(None)),
         _ => Err(BadHeader),
     }
 }
@@ -127,9 +127,9 @@ mod tests {
         let mut have = 0;
         loop {
             match parse(&bytes[..have])? {
-                Parsed::Done(addr) => return Ok((addr, have)),
-                Parsed::More(n) if have + n <= bytes.len() => have += n,
-                Parsed::More(_) => return Err(BadHeader),
+                ParseOutcome::Done(addr) => return Ok((addr, have)),
+                ParseOutcome::More(n) if have + n <= bytes.len() => have += n,
+                ParseOutcome::More(_) => return Err(BadHeader),
             }
         }
     }

@@ -5,9 +5,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use toml_edit::TableLike;
 
-use crate::Loaded;
+use crate::LoadedConfig;
 use crate::positions::elements;
-use crate::raw::Raw;
+use crate::raw::RawConfig;
 
 /// A hash of the effective values of each key, by its name in the reference, such as `queue_rule.age_max`. So
 /// its size does not grow with the configuration. Bridges are left out: a reload applies all of their keys.
@@ -24,8 +24,8 @@ struct KeyHash {
 
 impl KeyHashes {
     /// Empty if a path is not UTF-8, which TOML cannot hold.
-    pub fn of(loaded: &Loaded) -> Self {
-        let raw = Raw { bridge: Vec::new(), ..loaded.effective.clone() };
+    pub fn of(loaded: &LoadedConfig) -> Self {
+        let raw = RawConfig { bridge: Vec::new(), ..loaded.effective.clone() };
         let document = toml_edit::ser::to_document(&raw).unwrap_or_default();
 
         let mut hashes = Self::default();

@@ -5,12 +5,12 @@ use std::marker::PhantomData;
 
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::{Serialize, Serializer};
-use tidegate_bridge::config::OnDenial;
+use tidegate_bridge::config::DenialPolicy;
 use tidegate_files::tls_version::TlsVersion;
 use tidegate_model::Overflow;
 
 use crate::keys::nearest;
-use crate::raw::{RawAlgorithm, RawDefault, RawDeniedWill, RawSafety, RawSessions};
+use crate::raw::{RawAclDefault, RawAlgorithm, RawDeniedWill, RawDurabilityMode, RawSessionTakeover};
 use crate::{CertificateUser, ClientCertificate, LogFormat};
 
 /// A value that the file names by a word.
@@ -82,11 +82,11 @@ choices! {
     CertificateUser { CommonName "cn", Subject "subject", AlternativeName "san" }
     TlsVersion { V12 "1.2", V13 "1.3" }
     Overflow { Reject "reject", Block "block", DropHead "drop-head", DropTail "drop-tail" }
-    OnDenial { DeadLetter "dead-letter", Retry "retry" }
-    RawSafety { Sync "sync", Group "group", Relaxed "relaxed", Memory "memory" }
-    RawDefault { Deny "deny", Allow "allow" }
+    DenialPolicy { DeadLetter "dead-letter", Retry "retry" }
+    RawDurabilityMode { Sync "sync", Group "group", Relaxed "relaxed", Memory "memory" }
+    RawAclDefault { Deny "deny", Allow "allow" }
     RawDeniedWill { Reject "reject", Drop "drop" }
-    RawSessions { OfUser "of-user", OfAnyone "of-anyone" }
+    RawSessionTakeover { OfUser "of-user", OfAnyone "of-anyone" }
     RawAlgorithm { Hs256 "HS256", Rs256 "RS256", Es256 "ES256" }
     LogFormat { Auto "auto", Human "human", Json "json", Journald "journald" }
 }

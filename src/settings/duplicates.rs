@@ -9,7 +9,7 @@ use tidegate_model::text::name;
 use toml_edit::{Document, Item, Key, TableLike, Value};
 
 use crate::hints::NAMED_QUEUES;
-use crate::keys::{self, Section};
+use crate::keys::{self, SectionKeys};
 use crate::positions::elements;
 
 const MARKER: &str = "the-duplicate-key";
@@ -49,27 +49,27 @@ fn how_to_join(parents: &str, key: &str, first: &Item, line: usize) -> String {
     let path = format!("{parents}{key}");
     let key = name(key);
     match (keys::section(&path), first) {
-        (Some(Section::List(_)), Item::Value(Value::Array(_))) => format!(
+        (Some(SectionKeys::List(_)), Item::Value(Value::Array(_))) => format!(
             "line {line} has {key} = [...]: write each of its entries as a table [[{path}]], below the keys \
              that follow that line"
         ),
-        (Some(Section::List(_)), Item::Table(table)) if table.is_implicit() && !table.is_dotted() => {
+        (Some(SectionKeys::List(_)), Item::Table(table)) if table.is_implicit() && !table.is_dotted() => {
             format!("[[{path}]] must come before its parts, such as that on line {line}")
         }
-        (Some(Section::List(_)), _) => format!("line {line} has it too: write both as [[{path}]]"),
-        (Some(Section::Table(_)), Item::Table(table)) if table.is_dotted() => {
+        (Some(SectionKeys::List(_)), _) => format!("line {line} has it too: write both as [[{path}]]"),
+        (Some(SectionKeys::Table(_)), Item::Table(table)) if table.is_dotted() => {
             let inner = name(table.iter().next().map_or("", |(inner, _)| inner));
             format!(
                 "line {line} has {key}.{inner}: put the keys of both below one [{path}], without \"{key}.\""
             )
         }
-        (Some(Section::Table(_)), Item::Value(Value::InlineTable(_))) => {
+        (Some(SectionKeys::Table(_)), Item::Value(Value::InlineTable(_))) => {
             format!("line {line} has {key} = {{...}}: put the keys of both between its braces")
         }
-        (Some(Section::Table(_)), _) if path == "queue" => {
+        (Some(SectionKeys::Table(_)), _) if path == "queue" => {
             format!("line {line} has it too: put the keys of both below one [queue], or {NAMED_QUEUES}")
         }
-        (Some(Section::Table(_)), _) => {
+        (Some(SectionKeys::Table(_)), _) => {
             format!("line {line} has it too: put the keys of both below one [{path}]")
         }
         (None, Item::Value(Value::Array(_))) => {

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use tidegate_files::rights::close_to_others;
 
-use crate::Loaded;
+use crate::LoadedConfig;
 use crate::place::KeySource;
 
-impl Loaded {
+impl LoadedConfig {
     /// A warning for each exposed secret. The command that closes a file depends on the user who must still
     /// read it, so it is given only if this process `has_gateways_user`.
     pub fn exposed_files(&self, has_gateways_user: bool) -> Vec<String> {
@@ -36,8 +36,8 @@ impl Loaded {
             files.push(link.proxy.as_ref().and_then(|proxy| proxy.password_file.as_ref()));
             files.push(link.tls.as_ref().and_then(|tls| tls.key_file.as_ref()));
         }
-        let told = |file: &PathBuf| format!("{}: every user of this machine can open it", file.display());
-        files.into_iter().flatten().map(move |file| (file.clone(), told(file)))
+        let warning = |file: &PathBuf| format!("{}: every user of this machine can open it", file.display());
+        files.into_iter().flatten().map(move |file| (file.clone(), warning(file)))
     }
 
     /// The configuration files that hold a bridge's password, each with the words for its exposure.

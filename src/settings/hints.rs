@@ -2,7 +2,7 @@
 
 use tidegate_model::limits::LimitKey;
 
-use crate::keys::{self, Section};
+use crate::keys::{self, SectionKeys};
 
 /// The hint for a named queue that is written as `queue`.
 pub(crate) const NAMED_QUEUES: &str = "write a named queue as [[queue_def]]";
@@ -86,7 +86,7 @@ fn with_max_last(name: &str) -> Option<String> {
 }
 
 fn keys_of(schema: &str) -> &'static [&'static str] {
-    keys::section(schema).map_or(&[][..], Section::keys)
+    keys::section(schema).map_or(&[][..], SectionKeys::keys)
 }
 
 /// The sections that have `key`, such as `limits or bridge`.

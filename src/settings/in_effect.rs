@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use tidegate_bridge::config::LinkConfig;
+use tidegate_model::bridge::BRIDGE_PREFIX;
 use tidegate_model::glob::{pattern_matches, patterns_overlap};
-use tidegate_model::limits::{BridgeQueue, LimitKey, LimitSource, QueueRule, ResolvedLimits};
-use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::limits::{BridgeQueueName, LimitKey, LimitSource, QueueRule, ResolvedLimits};
 use tidegate_model::text::units::{Size, Span};
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{BrokerConfig, Priority, QueueDef, QueueLimits, text};
 
 use crate::choice::Choice;
 use crate::ineffective::{covering_rule, is_misnamed_definition, names_no_client};
-use crate::{Loaded, sources};
+use crate::{LoadedConfig, sources};
 
 /// What applies to one queue, or to the equal queues of a bridge's shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct QueueInEffect {
     pub sources: Vec<String>,
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// Each configured queue of a bridge and each named queue that has a limit, or is exempt from one.
     pub fn queues_in_effect(&self) -> Vec<QueueInEffect> {
         let links = &self.settings.bridges;
@@ -68,19 +68,23 @@ impl Loaded {
 
     /// The age limits of queues that the configuration does not list one by one: those of clients, and of
     /// named queues that are created on first use.
-    pub fn age_notes(&self) -> Vec<String> {
+    pub fn age_notices(&self) -> Vec<String> {
         let config = &self.settings.limits;
-        let mut notes = Vec::new();
-        notes.extend((0..config.queue_rules.len()).filter_map(|index| self.note_of_rule(index)));
-        notes.extend((0..config.queue_defs.len()).filter_map(|index| note_of_pattern(index, config)));
+        let mut notices = Vec::new();
+        notices.extend((0..config.queue_rules.len()).filter_map(|index| self.notice_of_rule(index)));
+        notices.extend((0..config.queue_defs.len()).filter_map(|index| notice_of_pattern(index, config)));
 
         if config.queue.age_secs_max.is_some() {
             let has_others =
                 config.queue_rules.len() + config.queue_defs.len() + config.bridge_queues.len() > 0;
             let all = if has_others { "all other" } else { "all" };
-            notes.push(age_note(&config.queue, &format!("{all} queues except dead-letter queues"), false));
+            notices.push(age_notice(
+                &config.queue,
+                &format!("{all} queues except dead-letter queues"),
+                false,
+            ));
         }
-        notes
+        notices
     }
 
     fn of_shards(&self, shards: &[LinkConfig], priority: Priority) -> Vec<QueueInEffect> {
@@ -103,7 +107,9 @@ impl Loaded {
     /// The name without its prefix, unless a named queue would then look like a bridge.
     fn short_name<'a>(&self, name: &'a str) -> &'a str {
         let is_distinct = |short: &&str| self.effective.bridge.iter().all(|bridge| bridge.name != *short);
-        name.strip_prefix(LINK_PREFIX).or(name.strip_prefix(QUEUE_PREFIX).filter(is_distinct)).unwrap_or(name)
+        name.strip_prefix(BRIDGE_PREFIX)
+            .or(name.strip_prefix(QUEUE_PREFIX).filter(is_distinct))
+            .unwrap_or(name)
     }
 
     fn source_of(&self, key: LimitKey, resolved: &ResolvedLimits) -> String {
@@ -130,7 +136,7 @@ impl Loaded {
             .unwrap_or_else(|| "built-in default".to_owned())
     }
 
-    fn note_of_rule(&self, index: usize) -> Option<String> {
+    fn notice_of_rule(&self, index: usize) -> Option<String> {
         let config = &self.settings.limits;
         let QueueRule { client_pattern: pattern, limits } = &config.queue_rules[index];
         let has_other_age = |other: &QueueLimits| other.age_secs_max != limits.age_secs_max;
@@ -146,7 +152,7 @@ impl Loaded {
         let has_exceptions = pattern.contains('*')
             && (earlier.any(|rule| patterns_overlap(&rule.client_pattern, pattern))
                 || (has_table && patterns_overlap("$bridge/*", pattern)));
-        Some(age_note(limits, &format!("the queues of the client {pattern:?}"), has_exceptions))
+        Some(age_notice(limits, &format!("the queues of the client {pattern:?}"), has_exceptions))
     }
 }
 
@@ -176,7 +182,7 @@ fn is_exempt(name: &str, key: LimitKey, resolved: &ResolvedLimits, config: &Brok
     }
 
     // Search the rules or definitions from the first match on: no earlier one matches this queue.
-    let queue = BridgeQueue::parse(name);
+    let queue = BridgeQueueName::parse(name);
     let is_in_list = match (resolved.first_match, &queue) {
         (LimitSource::Rule(first), Some(queue)) => {
             config.queue_rules[first..].iter().any(|rule| restricts(&rule.limits) && rule.matches(queue))
@@ -193,7 +199,7 @@ fn is_exempt(name: &str, key: LimitKey, resolved: &ResolvedLimits, config: &Brok
     is_in_list || queue.is_some_and(|queue| tables.any(|table| table.selects(&queue)))
 }
 
-fn note_of_pattern(index: usize, config: &BrokerConfig) -> Option<String> {
+fn notice_of_pattern(index: usize, config: &BrokerConfig) -> Option<String> {
     let def @ QueueDef { name, limits, .. } = &config.queue_defs[index];
     let has_other_age = |other: &QueueLimits| other.age_secs_max != limits.age_secs_max;
     let is_for_queues = name.contains('*') && !def.is_for_subscription() && !is_misnamed_definition(def);
@@ -207,10 +213,10 @@ fn note_of_pattern(index: usize, config: &BrokerConfig) -> Option<String> {
     let mut earlier = config.queue_defs[..index].iter().filter(|other| has_other_age(&other.limits));
     let has_exceptions = earlier.any(|other| patterns_overlap(&other.name, name));
     let except = if limits.age_secs_max.is_some() { " except dead-letter queues" } else { "" };
-    Some(age_note(limits, &format!("the named queues {name:?}{except}"), has_exceptions))
+    Some(age_notice(limits, &format!("the named queues {name:?}{except}"), has_exceptions))
 }
 
-fn age_note(limits: &QueueLimits, queues: &str, has_exceptions: bool) -> String {
+fn age_notice(limits: &QueueLimits, queues: &str, has_exceptions: bool) -> String {
     let age = age_in_words(limits).unwrap_or_else(|| "never".to_owned());
     let exceptions = if has_exceptions { ", unless another rule comes first" } else { "" };
     format!("age_max is {age} for {queues}{exceptions}")

@@ -5,21 +5,21 @@ use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use serde::forward_to_deserialize_any;
 
 use crate::raw::{
-    Raw, RawAccess, RawAdmin, RawBacklog, RawBridge, RawBridgeQueue, RawBudget, RawClock, RawDurability,
-    RawExpect, RawFleet, RawIn, RawJwt, RawLimits, RawListener, RawLog, RawMqtt, RawOut, RawPack, RawQueue,
-    RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUnpack, RawUpstream,
+    RawAccess, RawAdmin, RawBacklog, RawBridge, RawBridgeQueue, RawBudget, RawClock, RawConfig,
+    RawDurability, RawExpect, RawFleet, RawIn, RawJwt, RawLimits, RawListener, RawLog, RawMqtt, RawOut,
+    RawPack, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUnpack, RawUpstream,
 };
 
 /// A table, or a list of tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Section {
+pub enum SectionKeys {
     /// `[name]`
     Table(&'static [&'static str]),
     /// `[[name]]`, any number of times.
     List(&'static [&'static str]),
 }
 
-impl Section {
+impl SectionKeys {
     /// The keys of the table, or of each table of the list.
     pub fn keys(self) -> &'static [&'static str] {
         match self {
@@ -29,34 +29,34 @@ impl Section {
 }
 
 /// The section at `path` (without indexes; the empty path is the file itself), if it is one.
-pub fn section(path: &str) -> Option<Section> {
+pub fn section(path: &str) -> Option<SectionKeys> {
     Some(match path {
-        "" => Section::Table(fields_of::<Raw>()),
-        "listener" => Section::List(fields_of::<RawListener>()),
-        "mqtt" => Section::Table(fields_of::<RawMqtt>()),
-        "store" => Section::Table(fields_of::<RawStore>()),
-        "durability" => Section::Table(fields_of::<RawDurability>()),
-        "topic_rule" => Section::List(fields_of::<RawTopicRule>()),
-        "backlog" => Section::List(fields_of::<RawBacklog>()),
-        "limits" => Section::Table(fields_of::<RawLimits>()),
-        "queue" => Section::Table(fields_of::<RawQueue>()),
-        "queue_rule" => Section::List(fields_of::<RawQueueRule>()),
-        "queue_def" => Section::List(fields_of::<RawQueueDef>()),
-        "bridge" => Section::List(fields_of::<RawBridge>()),
-        "bridge.pack" => Section::Table(fields_of::<RawPack>()),
-        "bridge.budget" => Section::Table(fields_of::<RawBudget>()),
-        "bridge.upstream" => Section::List(fields_of::<RawUpstream>()),
-        "bridge.out" => Section::List(fields_of::<RawOut>()),
-        "bridge.in" => Section::List(fields_of::<RawIn>()),
-        "bridge_queue" => Section::List(fields_of::<RawBridgeQueue>()),
-        "unpack" => Section::List(fields_of::<RawUnpack>()),
-        "expect" => Section::List(fields_of::<RawExpect>()),
-        "fleet" => Section::Table(fields_of::<RawFleet>()),
-        "access" => Section::Table(fields_of::<RawAccess>()),
-        "jwt" => Section::Table(fields_of::<RawJwt>()),
-        "admin" => Section::Table(fields_of::<RawAdmin>()),
-        "clock" => Section::Table(fields_of::<RawClock>()),
-        "log" => Section::Table(fields_of::<RawLog>()),
+        "" => SectionKeys::Table(fields_of::<RawConfig>()),
+        "listener" => SectionKeys::List(fields_of::<RawListener>()),
+        "mqtt" => SectionKeys::Table(fields_of::<RawMqtt>()),
+        "store" => SectionKeys::Table(fields_of::<RawStore>()),
+        "durability" => SectionKeys::Table(fields_of::<RawDurability>()),
+        "topic_rule" => SectionKeys::List(fields_of::<RawTopicRule>()),
+        "backlog" => SectionKeys::List(fields_of::<RawBacklog>()),
+        "limits" => SectionKeys::Table(fields_of::<RawLimits>()),
+        "queue" => SectionKeys::Table(fields_of::<RawQueue>()),
+        "queue_rule" => SectionKeys::List(fields_of::<RawQueueRule>()),
+        "queue_def" => SectionKeys::List(fields_of::<RawQueueDef>()),
+        "bridge" => SectionKeys::List(fields_of::<RawBridge>()),
+        "bridge.pack" => SectionKeys::Table(fields_of::<RawPack>()),
+        "bridge.budget" => SectionKeys::Table(fields_of::<RawBudget>()),
+        "bridge.upstream" => SectionKeys::List(fields_of::<RawUpstream>()),
+        "bridge.out" => SectionKeys::List(fields_of::<RawOut>()),
+        "bridge.in" => SectionKeys::List(fields_of::<RawIn>()),
+        "bridge_queue" => SectionKeys::List(fields_of::<RawBridgeQueue>()),
+        "unpack" => SectionKeys::List(fields_of::<RawUnpack>()),
+        "expect" => SectionKeys::List(fields_of::<RawExpect>()),
+        "fleet" => SectionKeys::Table(fields_of::<RawFleet>()),
+        "access" => SectionKeys::Table(fields_of::<RawAccess>()),
+        "jwt" => SectionKeys::Table(fields_of::<RawJwt>()),
+        "admin" => SectionKeys::Table(fields_of::<RawAdmin>()),
+        "clock" => SectionKeys::Table(fields_of::<RawClock>()),
+        "log" => SectionKeys::Table(fields_of::<RawLog>()),
         _ => return None,
     })
 }
@@ -64,7 +64,7 @@ pub fn section(path: &str) -> Option<Section> {
 /// The keys that can be set by an environment variable or a flag: those of plain tables, as `section.key`.
 pub(crate) fn plain_keys() -> impl Iterator<Item = String> {
     section("").into_iter().flat_map(|root| root.keys()).flat_map(|name| match section(name) {
-        Some(Section::Table(keys)) => keys.iter().map(|key| format!("{name}.{key}")).collect(),
+        Some(SectionKeys::Table(keys)) => keys.iter().map(|key| format!("{name}.{key}")).collect(),
         _ => Vec::new(),
     })
 }

@@ -12,7 +12,7 @@ use tidegate_model::SharedSort;
 use tidegate_model::text::topic;
 
 use crate::load::Environment;
-use crate::place::{KeySource, Origins, SettingsError};
+use crate::place::{KeySource, KeySources, SettingsError};
 
 /// The keys whose values hold placeholders: identifiers, topics and files.
 pub(crate) const KEYS: [&str; 35] = [
@@ -99,13 +99,13 @@ enum PlaceholderError {
 
 /// What the placeholders stand for, or why they stand for nothing.
 #[derive(Clone, Debug)]
-struct Names {
+struct PlaceholderValues {
     host: Result<String, NameError>,
     gateway: Result<String, NameError>,
     machine: Result<String, NameError>,
 }
 
-impl Names {
+impl PlaceholderValues {
     fn of(environment: &Environment) -> Self {
         let host = host(environment.host_name.as_deref().unwrap_or_default());
         let gateway = host.clone().map_err(|error| NameError::NoGatewayId(Box::new(error)));
@@ -154,7 +154,7 @@ fn machine(id: Option<&str>) -> Result<String, NameError> {
 
 /// Replaces `%h`, `%g` and `%m` in `text`. If `later` lists placeholders for a second expansion, those and
 /// `%%` stay as they are, and every other percent sign is doubled.
-fn expand(text: &str, names: &Names, later: &[char]) -> Result<String, PlaceholderError> {
+fn expand(text: &str, names: &PlaceholderValues, later: &[char]) -> Result<String, PlaceholderError> {
     let percent = if later.is_empty() { "%" } else { "%%" };
     let mut filled = String::with_capacity(text.len());
     let mut rest = text;
@@ -207,7 +207,7 @@ pub(crate) fn are_left_in(key: &str) -> bool {
 
 /// Escapes the percent signs of `text` if necessary, so that expanding the result gives `text` again.
 pub fn quoted(text: &str) -> String {
-    match expand(text, &Names::none(), &[]) {
+    match expand(text, &PlaceholderValues::none(), &[]) {
         Ok(same) if same == text => same,
         _ => text.replace('%', "%%"),
     }
@@ -220,16 +220,16 @@ pub fn quoted(text: &str) -> String {
 pub(crate) fn fill(
     tree: &mut Value,
     environment: &Environment,
-    origins: &Origins,
+    origins: &KeySources,
 ) -> Result<Vec<String>, SettingsError> {
-    let mut names = Names::of(environment);
+    let mut names = PlaceholderValues::of(environment);
     let own = gateways(tree, &names, origins)?;
     let mut warnings = Vec::new();
     match own.iter().flatten().next() {
         Some(first) => names.gateway = first.clone(),
         None => warnings = mixed_prefixes(tree, &names, origins)?,
     }
-    let mut doubt = None;
+    let mut image_warning = None;
     walk(tree, "", "", &mut |path, key, text| {
         if key == GATEWAY_ID {
             return Ok(());
@@ -244,7 +244,7 @@ pub(crate) fn fill(
             && filled.contains(host)
             && IMAGE_NAMES.contains(&host.as_str())
         {
-            doubt.get_or_insert_with(|| {
+            image_warning.get_or_insert_with(|| {
                 format!(
                     "{}: {path}: this machine is called {host}, like every machine from the same image; \
                      before another one uses this configuration, run as root: hostnamectl set-hostname NAME",
@@ -255,7 +255,7 @@ pub(crate) fn fill(
         *text = filled;
         Ok(())
     })?;
-    warnings.extend(doubt);
+    warnings.extend(image_warning);
     Ok(warnings)
 }
 
@@ -272,9 +272,13 @@ fn later_in(key: &str) -> &'static [char] {
 /// For a configuration without `gateway_id`: a warning for each bridge that has `%g` in one rule, and a
 /// literal `remote_prefix` in another. A recipe's `%g/` beside `site-7/` sends its topics where nobody reads
 /// them. A fleet that has `all/` beside its host names is warned needlessly, until it writes `%h`.
-fn mixed_prefixes(tree: &mut Value, names: &Names, origins: &Origins) -> Result<Vec<String>, SettingsError> {
+fn mixed_prefixes(
+    tree: &mut Value,
+    names: &PlaceholderValues,
+    origins: &KeySources,
+) -> Result<Vec<String>, SettingsError> {
     let Ok(host) = &names.host else { return Ok(Vec::new()) };
-    let without_gateway = Names { gateway: Err(NameError::Recursive), ..names.clone() };
+    let without_gateway = PlaceholderValues { gateway: Err(NameError::Recursive), ..names.clone() };
     let mut fallbacks = BTreeMap::new();
     let mut literals = BTreeMap::new();
     walk(tree, "", "", &mut |path, key, text| {
@@ -282,7 +286,7 @@ fn mixed_prefixes(tree: &mut Value, names: &Names, origins: &Origins) -> Result<
         if text.is_empty() || !(is_prefix || key.ends_with(".remote_topic")) {
             return Ok(());
         }
-        let is_literal = expand(text, &Names::none(), &[]).is_ok();
+        let is_literal = expand(text, &PlaceholderValues::none(), &[]).is_ok();
         if let Err(PlaceholderError::NoValue('g', _)) = expand(text, &without_gateway, later_in(key)) {
             fallbacks.entry(bridge_of(path)).or_insert_with(|| path.to_owned());
         } else if is_prefix && is_literal && !has_level(text, host) {
@@ -307,18 +311,22 @@ fn has_level(prefix: &str, name: &str) -> bool {
 }
 
 /// A bridge's expanded `gateway_id`, or why it is unusable. `None` if the key is not set.
-type OwnName = Option<Result<String, NameError>>;
+type GatewayId = Option<Result<String, NameError>>;
 
 /// Fills in each bridge's `gateway_id` and returns them.
-fn gateways(tree: &mut Value, names: &Names, origins: &Origins) -> Result<Vec<OwnName>, SettingsError> {
-    let names = Names { gateway: Err(NameError::Recursive), ..names.clone() };
+fn gateways(
+    tree: &mut Value,
+    names: &PlaceholderValues,
+    origins: &KeySources,
+) -> Result<Vec<GatewayId>, SettingsError> {
+    let names = PlaceholderValues { gateway: Err(NameError::Recursive), ..names.clone() };
     let mut own = Vec::new();
     let ValueKind::Table(sections) = &mut tree.kind else { return Ok(own) };
-    let Some(ValueKind::Array(links)) = sections.get_mut("bridge").map(|value| &mut value.kind) else {
+    let Some(ValueKind::Array(bridges)) = sections.get_mut("bridge").map(|value| &mut value.kind) else {
         return Ok(own);
     };
-    for (index, link) in links.iter_mut().enumerate() {
-        let ValueKind::Table(keys) = &mut link.kind else { continue };
+    for (index, bridge) in bridges.iter_mut().enumerate() {
+        let ValueKind::Table(keys) = &mut bridge.kind else { continue };
         let id = match keys.get_mut("gateway_id").map(|value| &mut value.kind) {
             Some(ValueKind::String(text)) => {
                 let path = format!("bridge[{index}].gateway_id");
@@ -369,9 +377,9 @@ fn walk(
 mod tests {
     use super::*;
 
-    fn names() -> Names {
+    fn names() -> PlaceholderValues {
         let name = |name: &str| Ok(name.to_owned());
-        Names { host: name("gw-7"), gateway: name("50%x"), machine: name("0123") }
+        PlaceholderValues { host: name("gw-7"), gateway: name("50%x"), machine: name("0123") }
     }
 
     #[test]

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use toml_edit::{Document, Item, TableLike};
 
-use crate::keys::{self, Section};
-use crate::place::{KeySource, Origins, SettingsError};
+use crate::keys::{self, SectionKeys};
+use crate::place::{KeySource, KeySources, SettingsError};
 use crate::{duplicates, hints};
 
 /// Checks the keys of `text` and records their lines in `origins`. `counts` has the number of elements that
@@ -16,11 +16,11 @@ use crate::{duplicates, hints};
 ///
 /// # Errors
 /// The first syntax error, unknown key, or section of the wrong kind.
-pub(crate) fn note_positions(
+pub(crate) fn record_positions(
     file: &Path,
     text: &str,
     counts: &mut BTreeMap<&'static str, usize>,
-    origins: &mut Origins,
+    origins: &mut KeySources,
 ) -> Result<(), SettingsError> {
     let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
     let document = Document::parse(text).map_err(|error| {
@@ -66,13 +66,13 @@ struct Walk<'a> {
     /// The offset of each line feed.
     line_ends: &'a [usize],
     counts: &'a mut BTreeMap<&'static str, usize>,
-    origins: &'a mut Origins,
+    origins: &'a mut KeySources,
 }
 
 impl Walk<'_> {
     /// `path` names the table with list indexes, `schema` without.
     fn table(&mut self, table: &dyn TableLike, path: &str, schema: &str) -> Result<(), SettingsError> {
-        let known = keys::section(schema).map_or(&[][..], Section::keys);
+        let known = keys::section(schema).map_or(&[][..], SectionKeys::keys);
         for (name, item) in table.iter() {
             let at = table
                 .key(name)
@@ -88,11 +88,11 @@ impl Walk<'_> {
             self.origins.set(full.clone(), place.clone());
             match keys::section(&child) {
                 None => self.values(item, &full),
-                Some(Section::Table(_)) => match item.as_table_like() {
+                Some(SectionKeys::Table(_)) => match item.as_table_like() {
                     Some(inner) => self.table(inner, &full, &child)?,
                     None => return Err(SettingsError::new(place, full, not_a_table(item, &child))),
                 },
-                Some(Section::List(_)) => self.list(item, name, &full, &child, place)?,
+                Some(SectionKeys::List(_)) => self.list(item, name, &full, &child, place)?,
             }
         }
         Ok(())
@@ -173,9 +173,9 @@ fn line_of(line_ends: &[usize], offset: usize) -> usize {
 mod tests {
     use super::*;
 
-    fn walk(text: &str) -> Result<Origins, SettingsError> {
-        let mut origins = Origins::default();
-        note_positions(Path::new("t.toml"), text, &mut BTreeMap::new(), &mut origins)?;
+    fn walk(text: &str) -> Result<KeySources, SettingsError> {
+        let mut origins = KeySources::default();
+        record_positions(Path::new("t.toml"), text, &mut BTreeMap::new(), &mut origins)?;
         Ok(origins)
     }
 

@@ -3,8 +3,8 @@
 use toml_edit::ser::Error;
 use toml_edit::{DocumentMut, Item};
 
-use crate::place::{KeySource, Origins};
-use crate::{Loaded, show};
+use crate::place::{KeySource, KeySources};
+use crate::{LoadedConfig, show};
 
 /// The merged configuration, every default and derived value written out, as TOML that loads again; secrets
 /// are hidden. Behind a value that is no default stands the file and line, variable or flag that it comes
@@ -12,26 +12,26 @@ use crate::{Loaded, show};
 ///
 /// # Errors
 /// When a path is not UTF-8, which TOML cannot hold.
-pub fn effective_toml(loaded: &Loaded) -> Result<String, Error> {
+pub fn effective_toml(loaded: &LoadedConfig) -> Result<String, Error> {
     let text = show::effective_toml(loaded)?;
     let mut document: DocumentMut = text.parse().expect("what was just written is TOML");
-    note(document.as_item_mut(), "", &loaded.origins);
+    annotate_sources(document.as_item_mut(), "", &loaded.origins);
     Ok(document.to_string())
 }
 
-fn note(item: &mut Item, path: &str, origins: &Origins) {
+fn annotate_sources(item: &mut Item, path: &str, origins: &KeySources) {
     let below = |at: &str, name: &str| if at.is_empty() { name.to_owned() } else { format!("{at}.{name}") };
     match item {
         Item::Table(table) => {
             for (name, item) in table.iter_mut() {
-                note(item, &below(path, &name), origins);
+                annotate_sources(item, &below(path, &name), origins);
             }
         }
         Item::ArrayOfTables(list) => {
             for (index, table) in list.iter_mut().enumerate() {
                 let at = format!("{path}[{index}]");
                 for (name, item) in table.iter_mut() {
-                    note(item, &below(&at, &name), origins);
+                    annotate_sources(item, &below(&at, &name), origins);
                 }
             }
         }

@@ -3,8 +3,8 @@
 //! for the dot and a number for an element.
 
 use crate::hints;
-use crate::keys::{self, Section};
-use crate::tree::{Step, Tree, name_key};
+use crate::keys::{self, SectionKeys};
+use crate::tree::{ConfigTree, PathStep, name_key};
 
 /// Why a key of a flag or variable cannot be set.
 #[derive(Debug, thiserror::Error)]
@@ -31,31 +31,31 @@ pub enum KeyError {
 
 /// The position in the configuration tree that a flag or variable sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct KeyPath {
     /// The names from the root to the key, each with an index if it is a list.
     steps: Vec<(&'static str, Option<usize>)>,
     /// The name that a new element gets.
     pub named: Option<String>,
 }
 
-impl Target {
+impl KeyPath {
     /// Resolves `key` against the tree of the earlier layers.
     ///
     /// # Errors
     /// When the key does not exist, or does not say which element of a list it means.
-    pub fn find(key: &str, tree: &Tree) -> Result<Self, KeyError> {
+    pub fn find(key: &str, tree: &ConfigTree) -> Result<Self, KeyError> {
         let end = key.find(['.', '[']).unwrap_or(key.len());
         let list =
             keys::section("").into_iter().flat_map(|root| root.keys()).find(|name| ***name == key[..end]);
         match list {
-            Some(list) if matches!(keys::section(list), Some(Section::List(_))) => {
+            Some(list) if matches!(keys::section(list), Some(SectionKeys::List(_))) => {
                 Self::in_list(list, &key[end..], tree)
             }
             _ => plain(key),
         }
     }
 
-    fn in_list(list: &'static str, rest: &str, tree: &Tree) -> Result<Self, KeyError> {
+    fn in_list(list: &'static str, rest: &str, tree: &ConfigTree) -> Result<Self, KeyError> {
         let no_element = || {
             let name = tree.names(list).flatten().next().unwrap_or(match list {
                 "listener" => "mqtt://0.0.0.0:1883",
@@ -100,9 +100,9 @@ impl Target {
         Ok(Self { steps, named })
     }
 
-    /// The path in the form that [`Tree::set`] takes.
-    pub fn steps(&self) -> Vec<Step<'_>> {
-        self.steps.iter().map(|(name, index)| Step(name, *index)).collect()
+    /// The path in the form that [`ConfigTree::set`] takes.
+    pub fn steps(&self) -> Vec<PathStep<'_>> {
+        self.steps.iter().map(|(name, index)| PathStep(name, *index)).collect()
     }
 
     /// The top-level list and the index of the element that contains the key. `None` for a plain section.
@@ -130,22 +130,21 @@ impl Target {
 /// `datacenter.pack`.
 fn inner_table<'a>(list: &str, front: &'a str, key: &str) -> (&'a str, Option<&'static str>) {
     let (element, last) = front.rsplit_once('.').unwrap_or(("", front));
-    let has_key =
-        matches!(keys::section(&format!("{list}.{last}")), Some(Section::Table(keys)) if keys.contains(&key));
+    let has_key = matches!(keys::section(&format!("{list}.{last}")), Some(SectionKeys::Table(keys)) if keys.contains(&key));
     match keys::section(list).and_then(|section| section.keys().iter().find(|name| **name == last)) {
         Some(name) if has_key => (element, Some(name)),
         _ => (front, None),
     }
 }
 
-fn plain(key: &str) -> Result<Target, KeyError> {
+fn plain(key: &str) -> Result<KeyPath, KeyError> {
     if let Some((section, name)) = key.split_once('.')
-        && let Some(Section::Table(names)) = keys::section(section)
+        && let Some(SectionKeys::Table(names)) = keys::section(section)
         && let Some(name) = names.iter().find(|known| **known == name)
         && let Some(section) =
             keys::section("").and_then(|root| root.keys().iter().find(|known| **known == section))
     {
-        return Ok(Target { steps: vec![(section, None), (name, None)], named: None });
+        return Ok(KeyPath { steps: vec![(section, None), (name, None)], named: None });
     }
     Err(unknown_plain(key))
 }
@@ -170,11 +169,11 @@ fn unknown_plain(key: &str) -> KeyError {
 }
 
 fn known_key(section: &str, key: &str) -> Result<&'static str, KeyError> {
-    let known = keys::section(section).map_or(&[][..], Section::keys);
+    let known = keys::section(section).map_or(&[][..], SectionKeys::keys);
     let Some(found) = known.iter().find(|known| **known == key) else {
         return Err(KeyError::UnknownInSection { key: key.to_owned(), section: section.to_owned() });
     };
-    if matches!(keys::section(&format!("{section}.{key}")), Some(Section::List(_))) {
+    if matches!(keys::section(&format!("{section}.{key}")), Some(SectionKeys::List(_))) {
         return Err(KeyError::IsList(found));
     }
     Ok(found)
@@ -199,7 +198,7 @@ fn as_variable(name: &str) -> String {
 }
 
 /// The index of an element given by name or number, and its name if it is new.
-fn select(list: &'static str, element: &str, tree: &Tree) -> Result<(usize, Option<String>), KeyError> {
+fn select(list: &'static str, element: &str, tree: &ConfigTree) -> Result<(usize, Option<String>), KeyError> {
     if let Some(index) = tree.find(list, element) {
         return Ok((index, None));
     }

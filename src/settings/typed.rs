@@ -1,7 +1,7 @@
 //! Variables and flags as shells, environment files and spreadsheets hand them over. Pure.
 
 use crate::hints::translated;
-use crate::keys::{Section, plain_keys, plain_keys_named, section};
+use crate::keys::{SectionKeys, plain_keys, plain_keys_named, section};
 
 /// Begins the names of variables that set keys.
 pub const VARIABLE_PREFIX: &str = "TIDEGATE__";
@@ -54,7 +54,8 @@ fn with_section(key: &str) -> Option<String> {
         rest.is_some_and(|rest| rest == name || translated(rest) == Some(name))
     };
     plain_keys().find(is_meant).or_else(|| {
-        let lists = section("")?.keys().iter().filter(|name| matches!(section(name), Some(Section::List(_))));
+        let lists =
+            section("")?.keys().iter().filter(|name| matches!(section(name), Some(SectionKeys::List(_))));
         lists.filter_map(|list| in_list(list, key)).max_by_key(String::len)
     })
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tidegate_model::status::{BacklogSnapshot, LossStatus, StoreStatus, causes};
 use tidegate_model::text::remedy::Remedy;
 
-use crate::{BacklogStatus, Counters, Loss, StoreTools, Unavailable};
+use crate::{BacklogStatus, Counters, Loss, StoreTools, UnavailableReason};
 
 impl StoreTools {
     /// The store's status, without the room for messages, which the broker adds.
@@ -54,13 +54,13 @@ impl From<&Loss> for LossStatus {
 }
 
 fn backlog_snapshot(backlog: &BacklogStatus) -> BacklogSnapshot {
-    let state = match &backlog.away {
+    let state = match &backlog.unavailable {
         Some(why) => why.word(),
         None if backlog.is_full => "full",
         None => "in_use",
     };
     let remedy = backlog
-        .away
+        .unavailable
         .as_ref()
         .map(|why| Remedy::from(sentence(why) + ".").then(why.remedy(&backlog.name, &backlog.path)));
     BacklogSnapshot {
@@ -77,7 +77,7 @@ fn backlog_snapshot(backlog: &BacklogStatus) -> BacklogSnapshot {
 }
 
 /// The text of `why`, with its first letter capitalised.
-fn sentence(why: &Unavailable) -> String {
+fn sentence(why: &UnavailableReason) -> String {
     let text = why.to_string();
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use tidegate_broker::Broker;
 use tidegate_model::{AckHold, BrokerConfig, ConnId, Mono, Now, Protocol, StoreEvent, Timeline, Wall};
-use tidegate_net::hub::{Hub, Output};
-use tidegate_net::origin::{Origin, PeerAddress};
+use tidegate_net::hub::{Hub, PendingOutput};
+use tidegate_net::origin::{ConnectionOrigin, PeerAddress};
 use tidegate_store::StoreOptions;
 use tidegate_store::simulation::{InlineStore, Sabotage, SimMedia};
 
@@ -180,7 +180,8 @@ impl Gateway {
 
     /// Returns the client's index.
     fn connect(&mut self, name: &str, clean: bool) -> usize {
-        let conn = self.hub.open(Protocol::Mqtt, Origin::plain(PeerAddress::Local), self.now()).unwrap();
+        let conn =
+            self.hub.open(Protocol::Mqtt, ConnectionOrigin::plain(PeerAddress::Local), self.now()).unwrap();
         let at = self.clients.len();
         self.clients.push(Client::new(conn));
         self.send(at, &packet(0x10, &[&text("MQTT"), &[4, u8::from(clean) << 1, 0, 0], &text(name)]));
@@ -275,11 +276,11 @@ impl Client {
 
     /// Takes all of the output and returns its length.
     #[inline(never)]
-    fn receive(&mut self, output: &Output<'_>) -> usize {
+    fn receive(&mut self, output: &PendingOutput<'_>) -> usize {
         let before = self.input.len();
         match output {
-            Output::Single(bytes) => self.input.extend_from_slice(bytes),
-            Output::Many(slices) => {
+            PendingOutput::Single(bytes) => self.input.extend_from_slice(bytes),
+            PendingOutput::Many(slices) => {
                 for slice in slices {
                     self.input.extend_from_slice(slice);
                 }

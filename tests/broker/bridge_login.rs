@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::net::TcpListener;
 
-use tidegate_mqtt::codec::{Decoded, decode_next};
+use tidegate_mqtt::codec::{DecodeOutcome, decode_next};
 use tidegate_mqtt::{DecodeLimits, ReasonCode};
 
 use crate::harness::{Client, Gateway, GatewayOptions, Login, PATIENCE, Version, eventually, free_port};
@@ -53,7 +53,7 @@ fn connect_of_bridge(keys: &str) -> Vec<u8> {
         eventually("the bridge", PATIENCE, || central.accept().map_err(|error| error.to_string()));
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut packet = Vec::new();
-    while let Decoded::Incomplete { needed } =
+    while let DecodeOutcome::Incomplete { needed } =
         decode_next(Version::V5, &packet, &DecodeLimits::PROTOCOL).unwrap()
     {
         let start = packet.len();

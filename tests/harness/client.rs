@@ -9,8 +9,8 @@ use tidegate_mqtt::packet::{
     Ack, Disconnect, RetainHandling, Subscribe, SubscribeFilter, SubscribeOptions, Unsubscribe,
 };
 use tidegate_mqtt::{
-    DecodeLimits, Decoded, Encode, Packet as AnyPacket, PacketId, PacketType, Property, Qos, ReasonCode,
-    SubscriptionId, Version, decode_next,
+    DecodeLimits, DecodeOutcome, Encode, Packet as AnyPacket, PacketId, PacketType, Property, Qos,
+    ReasonCode, SubscriptionId, Version, decode_next,
 };
 
 use super::packet::{Connack, Message, Packet};
@@ -193,8 +193,8 @@ impl Client {
         loop {
             let decoded = decode_next(self.version, &self.unread[at..], &DecodeLimits::PROTOCOL);
             match decoded.map_err(|error| io::Error::new(ErrorKind::InvalidData, format!("{error:?}")))? {
-                Decoded::Incomplete { .. } => break,
-                Decoded::Packet { packet, consumed } => {
+                DecodeOutcome::Incomplete { .. } => break,
+                DecodeOutcome::Packet { packet, consumed } => {
                     self.reasons.extend(reason_string(&packet).map(str::to_owned));
                     self.inbox.push_back(packet.into());
                     at += consumed;

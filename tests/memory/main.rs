@@ -17,7 +17,7 @@ use tidegate_access::{RuleSet, Users};
 use tidegate_broker::AccessRules;
 use tidegate_model::limits::{CONNECTION_BYTES, SESSION_BYTES, WHOLE_DISK};
 use tidegate_model::selector::Selector;
-use tidegate_model::{BrokerConfig, ConnId, Durability, Protocol, Random, Recovered, TopicRule};
+use tidegate_model::{BrokerConfig, ConnId, Durability, Protocol, Random, RecoveredState, TopicRule};
 
 use loads::Load;
 use rig::{Rig, memory_of, start};
@@ -51,7 +51,7 @@ fn limits() -> BrokerConfig {
 
 /// Holds the rig's memory against its sessions, its connections and `parts_bytes`. Returns what
 /// [`Rig::stop`] does.
-fn assert_run_within(rig: Rig, parts_bytes: u64) -> (u64, Recovered) {
+fn assert_run_within(rig: Rig, parts_bytes: u64) -> (u64, RecoveredState) {
     let gauges = rig.hub.broker().gauges();
     let store = rig.store.applied.queues.len() as u64 * STORE_QUEUE_BYTES;
     let fixed = gauges.sessions as u64 * SESSION_BYTES + rig.hub.connections() as u64 * CONNECTION_BYTES;
@@ -333,23 +333,26 @@ fn answers_that_wait_for_the_disk_stay_within_their_part() {
     let filters = Random::for_test("answers").between(2_000, 4_000) as usize;
     for request in [packets::unsubscribe(1), packets::unsubscribe(filters)] {
         let (rig, _) = ask_for_answers(&request);
-        assert!(!rig.hub.answers_are_full(), "others are still read");
+        assert!(!rig.hub.pending_acks_are_full(), "others are still read");
         let read_buffers = rig.hub.buffered().1;
-        assert_run_within(rig, limits().answers_bytes_max() + read_buffers);
+        assert_run_within(rig, limits().pending_acks_bytes_max() + read_buffers);
 
         let (mut rig, clients) = ask_for_answers(&request);
         rig.is_stalled = false;
         rig.settle();
         assert!(!clients.iter().any(|conn| rig.hub.is_blocked(*conn) || rig.hub.is_ending(*conn)));
-        assert!(memory_of(rig.hub) <= BASE_BYTES + limits().answers_bytes_max());
+        assert!(memory_of(rig.hub) <= BASE_BYTES + limits().pending_acks_bytes_max());
     }
 }
 
 #[test]
 fn stomp_clients_are_paused_for_their_answers_too() {
     let (mut rig, clients) = ask_for_receipts(&limits(), 1);
-    let memory = rig.hub.broker().answers_memory();
-    assert!((limits().answers_bytes_high()..=limits().answers_bytes_max()).contains(&memory), "{memory}");
+    let memory = rig.hub.broker().pending_acks_memory();
+    assert!(
+        (limits().pending_acks_bytes_high()..=limits().pending_acks_bytes_max()).contains(&memory),
+        "{memory}"
+    );
     rig.is_stalled = false;
     rig.settle();
     assert!(!clients.iter().any(|conn| rig.hub.is_blocked(*conn) || rig.hub.is_ending(*conn)));

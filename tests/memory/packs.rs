@@ -2,7 +2,7 @@
 
 use tidegate_model::Protocol::Mqtt;
 use tidegate_model::message::MessageId;
-use tidegate_model::pack::{self, Head, Item, Writer};
+use tidegate_model::pack::{self, MessageToPack, PackHead, Writer};
 use tidegate_model::{BrokerConfig, Random};
 
 use crate::packets::{QOS_1, connect, publish};
@@ -27,13 +27,15 @@ fn unpacker_after(parent: &str, sites: usize, mut pack: impl FnMut(&str) -> Vec<
 #[ignore = "slow"]
 fn notes_of_what_was_seen_stay_within_their_part() {
     let mut random = Random::for_test("notes of packs");
-    let head = Head { queue: "q".repeat(pack::NAME_BYTES_MAX), via: None, ..Head::default() };
+    let head = PackHead { queue: "q".repeat(pack::NAME_BYTES_MAX), via: None, ..PackHead::default() };
     let rig = unpacker_after("sites", 1_500, |topic| {
         let mut writer = Writer::new(&head);
         for _ in 0..32 {
             let id = Some(MessageId { run: random.number(), number: 1 });
             // A deletion is taken without a subscriber, and leaves nothing but its note.
-            writer.push(&Item { topic, id, retain: true, ..Item::default() }).expect("it fits");
+            writer
+                .push(&MessageToPack { topic, id, retain: true, ..MessageToPack::default() })
+                .expect("it fits");
         }
         writer.finish(pack::PACK_BYTES_MAX).expect("it fits").bytes
     });
@@ -45,8 +47,8 @@ fn notes_of_what_was_seen_stay_within_their_part() {
 fn incomplete_messages_stay_within_their_part() {
     let payload = Random::for_test("pieces").bytes(100_000);
     let rig = unpacker_after(&"s".repeat(2_000), 1_500, |topic| {
-        let item = Item { topic, payload: &payload, ..Item::default() };
-        pack::write_piece(&Head::default(), &item, 0, 0, 3_000).expect("it fits").bytes
+        let item = MessageToPack { topic, payload: &payload, ..MessageToPack::default() };
+        pack::write_piece(&PackHead::default(), &item, 0, 0, 3_000).expect("it fits").bytes
     });
     let stats = rig.hub.broker().unpack_stats().expect("it unpacks");
     assert!(stats.incomplete_messages > 500 && stats.refused > 500, "{stats:?}");

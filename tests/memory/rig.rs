@@ -6,9 +6,9 @@ use allocation_counter::measure;
 use tidegate_access::RuleSet;
 use tidegate_broker::{AccessRules, Broker};
 use tidegate_model::storage::fake::FakeStore;
-use tidegate_model::{BrokerConfig, ConnId, Now, Protocol, Recovered, StoreEvent};
-use tidegate_net::hub::{Hub, Output};
-use tidegate_net::origin::{Origin, PeerAddress};
+use tidegate_model::{BrokerConfig, ConnId, Now, Protocol, RecoveredState, StoreEvent};
+use tidegate_net::hub::{Hub, PendingOutput};
+use tidegate_net::origin::{ConnectionOrigin, PeerAddress};
 
 /// What glibc adds to a block on average: its header, and rounding to 16 bytes.
 pub const BLOCK_BYTES: u64 = 16;
@@ -55,7 +55,7 @@ impl Rig {
 
     /// Opens a connection and sends its first bytes. `None`: it is refused.
     pub fn open(&mut self, protocol: Protocol, bytes: &[u8]) -> Option<ConnId> {
-        let conn = self.hub.open(protocol, Origin::plain(PeerAddress::Local), self.now)?;
+        let conn = self.hub.open(protocol, ConnectionOrigin::plain(PeerAddress::Local), self.now)?;
         self.send(conn, bytes).then_some(conn)
     }
 
@@ -95,8 +95,8 @@ impl Rig {
             }
             while let Some(conn) = self.hub.next_dirty() {
                 while let Some(bytes) = self.hub.output(conn).map(|output| match output {
-                    Output::Single(bytes) => bytes.len(),
-                    Output::Many(slices) => slices.iter().map(|slice| slice.len()).sum(),
+                    PendingOutput::Single(bytes) => bytes.len(),
+                    PendingOutput::Many(slices) => slices.iter().map(|slice| slice.len()).sum(),
                 }) {
                     self.hub.wrote(conn, bytes, self.now);
                 }
@@ -109,7 +109,7 @@ impl Rig {
     }
 
     /// The power fails. Returns the memory of hub and broker, and what the next start finds.
-    pub fn stop(mut self) -> (u64, Recovered) {
+    pub fn stop(mut self) -> (u64, RecoveredState) {
         let recovered = self.store.restart();
         drop(self.store);
         (memory_of(self.hub), recovered)
@@ -117,7 +117,7 @@ impl Rig {
 }
 
 /// Starts a broker. Returns it, and the most memory that it and the store's rows took together meanwhile.
-pub fn start(limits: &BrokerConfig, recovered: Recovered) -> (Broker, u64) {
+pub fn start(limits: &BrokerConfig, recovered: RecoveredState) -> (Broker, u64) {
     let rows = memory_of((recovered.rows.clone(), recovered.queues.clone()));
     let mut broker = Broker::new(limits.clone(), 1);
     let grown = measure(|| broker.restore(recovered, Now::default()).expect("it reads its own rows"));

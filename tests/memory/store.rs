@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use allocation_counter::measure;
-use tidegate_model::storage::{Batch, BatchId, Op, Target, Targets};
+use tidegate_model::storage::{Batch, BatchId, EnqueueTarget, EnqueueTargets, Op};
 use tidegate_model::{
     BrokerConfig, DeliveryOptions, Message, MessageHead, PageRequest, Properties, QueueId, Random,
     StoreEvent, Wall,
@@ -25,7 +25,7 @@ const PAGE: PageRequest = PageRequest {
     from: 1,
     bytes_max: 256 << 10,
     messages_max: 512,
-    probe: None,
+    skip_condition: None,
     is_browse: false,
 };
 
@@ -67,8 +67,8 @@ fn new_media() -> Arc<SimMedia> {
 fn write(store: &mut InlineStore, kind: Kind, number: u64) -> bool {
     let enqueue = |at| {
         let (message, options) = kind();
-        let target = Target { queue: QUEUE, seq: number * BATCH_MESSAGES + at, options };
-        Op::Enqueue { message, targets: Targets::from_elem(target, 1) }
+        let target = EnqueueTarget { queue: QUEUE, seq: number * BATCH_MESSAGES + at, options };
+        Op::Enqueue { message, targets: EnqueueTargets::from_elem(target, 1) }
     };
     let create = (number == 0).then_some(Op::CreateQueue { queue: QUEUE });
     let ops = create.into_iter().chain((1..=BATCH_MESSAGES).map(enqueue)).collect();
@@ -129,8 +129,10 @@ fn pages_that_wait_for_the_broker_stay_within_their_reservations_and_their_part(
     for seq in 1..=PAGES {
         let message =
             Message::new("t", &vec![7; random.between(60_000, 130_000) as usize], MessageHead::default());
-        let targets =
-            Targets::from_elem(Target { queue: QUEUE, seq, options: DeliveryOptions::default() }, 1);
+        let targets = EnqueueTargets::from_elem(
+            EnqueueTarget { queue: QUEUE, seq, options: DeliveryOptions::default() },
+            1,
+        );
         let create = (seq == 1).then_some(Op::CreateQueue { queue: QUEUE });
         let ops = create.into_iter().chain([Op::Enqueue { message, targets }]).collect();
         store.submit(Batch { id: BatchId(seq), ops, urgent: true, wall: Wall(1), memory: 1 });

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tidegate_admin::Overview;
-use tidegate_admin::report::overview::{Facts, Silent, Watch};
+use tidegate_admin::report::overview::{OverviewFacts, OverviewSampler, SilentDevice};
 use tidegate_model::status::Status;
 
 use crate::broker::access::Place;
@@ -167,11 +167,11 @@ fn a_device_stays_in_the_list_with_its_history_and_its_messages_can_be_watched()
 #[test]
 fn a_click_selects_exactly_a_command_with_its_name_as_text() {
     let Some(program) = chromium() else { return };
-    let silent = vec![Silent { client: "<b>it's  \"$x\" (1)".into(), for_s: 7200, every_s: 60 }];
+    let silent = vec![SilentDevice { client: "<b>it's  \"$x\" (1)".into(), for_s: 7200, every_s: 60 }];
     let disk_hangs_for = Some(Duration::from_secs(30));
-    let facts = Facts { silent, disk_hangs_for, has_reload_failed: true, ..Facts::default() };
+    let facts = OverviewFacts { silent, disk_hangs_for, has_reload_failed: true, ..OverviewFacts::default() };
     let site = Site::start();
-    *site.shown.lock().unwrap() = Overview::new(&Status::default(), &facts, &mut Watch::default());
+    *site.shown.lock().unwrap() = Overview::new(&Status::default(), &facts, &mut OverviewSampler::default());
 
     let mut browser = Browser::start(program);
     site.log_in(&mut browser);

@@ -2,10 +2,11 @@
 
 use tidegate_admin::Overview;
 use tidegate_admin::report::overview::{
-    ClientCounts, DiskUsage, Facts, QueueKind, QueueView, QueuedView, RejectedClient, Sender, Watch,
+    ClientCounts, DiskUsage, OverviewFacts, OverviewSampler, PublisherRate, QueueKind, QueueView, QueuedView,
+    RejectedClient,
 };
-use tidegate_admin::report::refused::Refused;
-use tidegate_model::status::{BridgeStatus, LinkSnapshot, LinkStage, QueueStatus, Status, Terms};
+use tidegate_admin::report::rejections::RejectionView;
+use tidegate_model::status::{BridgeStatus, LedgerCounts, LinkSnapshot, LinkStage, QueueStatus, Status};
 
 /// A name that would do harm if it were taken for markup.
 pub const HOSTILE: &str = "<img src=x onerror=alert(1)>";
@@ -20,7 +21,7 @@ pub const ALL: [&str; 6] = ["calm", "outage", "catching-up", "nearly-full", "ref
 
 /// A gateway after a day in this state.
 pub fn overview(state: &str) -> Overview {
-    let mut watch = Watch::default();
+    let mut watch = OverviewSampler::default();
     let mut last = Status::default();
     let mut waiting = 0;
     for minute in 0..DAY {
@@ -28,7 +29,7 @@ pub fn overview(state: &str) -> Overview {
             || (minute >= 1248 && matches!(state, "outage" | "catching-up" | "nearly-full"));
         waiting = if is_away { waiting + 250 } else { 2 };
         last = status(minute, waiting, is_away, state);
-        watch.note_minute(&last);
+        watch.record_minute(&last);
     }
     let is_away = last.links[0].connected_since.is_none();
     let catches_up = state == "catching-up";
@@ -47,10 +48,10 @@ pub fn overview(state: &str) -> Overview {
             queue.messages = link.queue_messages;
         }
         last.bridges = vec![bridge(&last.links[0], state)];
-        watch.look(&last);
+        watch.sample_with_rates(&last);
     }
     let queues = last.queues.iter().map(view).collect();
-    Overview::new(&last, &Facts { queues, ..facts(state) }, &mut watch)
+    Overview::new(&last, &OverviewFacts { queues, ..facts(state) }, &mut watch)
 }
 
 fn view(queue: &QueueStatus) -> QueueView {
@@ -122,12 +123,12 @@ fn status(minute: u64, waiting: u64, is_away: bool, state: &str) -> Status {
 
 fn bridge(link: &LinkSnapshot, state: &str) -> BridgeStatus {
     let dropped = if state == "outage" { 50 } else { 0 };
-    let ledger = Terms {
+    let ledger = LedgerCounts {
         matched: link.acked + link.queue_messages + dropped,
         acknowledged: link.acked,
         waiting: link.queue_messages,
         dropped: [("qos0_offline".to_owned(), dropped)].into(),
-        ..Terms::default()
+        ..LedgerCounts::default()
     };
     BridgeStatus {
         name: link.name.clone(),
@@ -137,10 +138,11 @@ fn bridge(link: &LinkSnapshot, state: &str) -> BridgeStatus {
     }
 }
 
-fn facts(state: &str) -> Facts {
-    let sender = |client: &str, per_s| Sender { client: client.into(), per_s, ..Sender::default() };
+fn facts(state: &str) -> OverviewFacts {
+    let sender =
+        |client: &str, per_s| PublisherRate { client: client.into(), per_s, ..PublisherRate::default() };
     let refused = |client: &str, cause: &str, text: &str, hint: &str| RejectedClient {
-        refused: Refused {
+        rejection: RejectionView {
             cause: cause.into(),
             client: client.into(),
             user: client.into(),
@@ -149,9 +151,9 @@ fn facts(state: &str) -> Facts {
             last: START + (DAY - 1) * MINUTE,
             text: text.into(),
             hint: hint.into(),
-            ..Refused::default()
+            ..RejectionView::default()
         },
-        is_here: false,
+        is_connected: false,
     };
     let command = "Correct the password in the device, or set a new one: tidegate passwd /etc/tidegate/passwords pump-3 && tidegate reload";
     let away = vec![
@@ -176,7 +178,7 @@ fn facts(state: &str) -> Facts {
     ];
     let crowding = DiskUsage {
         percent: 92,
-        refuses: false,
+        rejects_messages: false,
         owners: "the link datacenter (8.9 MiB, 48,002 messages)".into(),
         ..DiskUsage::default()
     };
@@ -188,15 +190,15 @@ fn facts(state: &str) -> Facts {
         messages: 3,
         ..Default::default()
     });
-    Facts {
+    OverviewFacts {
         queued,
         gateway: "gateway-17".into(),
         title: "Pier 7 pumping station".into(),
         clients: ClientCounts { connected: 38, ..ClientCounts::default() },
         senders: vec![sender("zigbee2mqtt", 1.9), sender("plc-north", 1.2), sender(HOSTILE, 0.4)],
-        refused: if state == "refused" { away } else { vec![] },
+        rejected_clients: if state == "refused" { away } else { vec![] },
         dead_letters: vec![("dead-letters".into(), if state == "dead-letters" { 12 } else { 0 })],
-        crowding: (state == "nearly-full").then_some(crowding),
-        ..Facts::default()
+        disk_usage: (state == "nearly-full").then_some(crowding),
+        ..OverviewFacts::default()
     }
 }

@@ -1,7 +1,7 @@
 //! People who log in with a password: users, rules, the log and a device, as an operator sees them.
 
 use serde_json::json;
-use tidegate_access::password::{SALT_BYTES, Stored};
+use tidegate_access::password::{PasswordHash, SALT_BYTES};
 
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::interop::tools::chromium;
@@ -13,7 +13,7 @@ use crate::page::{click, go, open_with_key, show, shows, sign_in, submit, text};
 fn gateway() -> (Gateway, u16) {
     let folder = tempfile::tempdir().unwrap();
     let users = ["ann", "pump-3", "zigbee2mqtt", HOSTILE];
-    let line = |user: &&str| format!("{user}:{}\n", Stored::create(user.as_bytes(), &[7; SALT_BYTES]));
+    let line = |user: &&str| format!("{user}:{}\n", PasswordHash::create(user.as_bytes(), &[7; SALT_BYTES]));
     std::fs::write(folder.path().join("passwords"), users.iter().map(line).collect::<String>()).unwrap();
     let rules = "group devices pump-3 zigbee2mqtt\nallow write plant/# group devices\nallow all # user ann\n";
     std::fs::write(folder.path().join("acl"), rules).unwrap();

@@ -2,8 +2,8 @@
 //! whether a reload applies it. No list here repeats a decision, so the reference cannot drift from the code.
 
 use tempfile::TempDir;
-use tidegate_driver::Reload;
-use tidegate_settings::{Environment, Overrides, Settings, SettingsError, load};
+use tidegate_driver::ReloadContext;
+use tidegate_settings::{Environment, FlagOverrides, Settings, SettingsError, load};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 use super::read;
@@ -93,12 +93,12 @@ impl Trials {
 
         let changed = self.special_change(name).or_else(|| self.small_change(name, example, &values));
         let changed = changed.unwrap_or_else(|| panic!("`{name}` needs a line in {SPECIAL_CHANGES}"));
-        let mut sections = Reload::needs_restart(&self.running, &changed);
+        let mut sections = ReloadContext::needs_restart(&self.running, &changed);
         let reloads = sections.is_empty();
 
         // Whatever else has changed, a reload names the key only if it needs a restart.
-        sections.extend(Reload::needs_restart(&self.running, &Settings::default()));
-        assert_eq!(Reload::is_restart_key(name, &sections), !reloads, "{name}");
+        sections.extend(ReloadContext::needs_restart(&self.running, &Settings::default()));
+        assert_eq!(ReloadContext::is_restart_key(name, &sections), !reloads, "{name}");
 
         Facts { is_required: self.is_required(name), values, reloads }
     }
@@ -184,7 +184,7 @@ fn settings_of(text: &str, folder: &TempDir) -> Result<Settings, SettingsError> 
     std::fs::write(&file, text.replace("{folder}", &folder.path().display().to_string())).unwrap();
 
     let machine = Environment { root: true, ..Environment::default() };
-    load(Some(&file), &machine, &Overrides::default()).map(|loaded| loaded.settings)
+    load(Some(&file), &machine, &FlagOverrides::default()).map(|loaded| loaded.settings)
 }
 
 /// The first table of the section that has the key, or else its first table.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use tidegate_model::DropCause;
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 
 use super::{path, read};
 
@@ -67,7 +67,7 @@ fn the_reference_has_exactly_the_problem_codes_of_the_product() {
 #[test]
 fn the_reference_has_exactly_the_causes_of_drops_and_rejections() {
     let drops = BTreeSet::from(DropCause::ALL.map(|cause| cause.code().to_owned()));
-    let rejections = Cause::ALL.iter().map(|cause| cause.code().to_owned()).collect();
+    let rejections = RejectionCause::ALL.iter().map(|cause| cause.code().to_owned()).collect();
     for (heading, made) in [("cause", drops), ("`cause`", rejections)] {
         let different = &made ^ &listed_under(heading);
         assert!(different.is_empty(), "only one of {PAGE} and the product has {different:?}");

@@ -1,7 +1,7 @@
 //! The topics below `$SYS/`: their names come from the code, and each must have a meaning here.
 
 use tidegate_admin::report::sys_topics::{QUEUES_MAX, SysTopics};
-use tidegate_model::link::state_topic;
+use tidegate_model::bridge::state_topic;
 
 use super::metrics::full_status;
 use super::{hold, table};

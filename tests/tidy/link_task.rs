@@ -18,7 +18,7 @@ const BLOCKING: [&str; 16] = [
     "error",
     "expiring_files",
     "nats_tls",
-    "probe",
+    "health_check",
     "route",
     "tls",
     "tunnel",
@@ -71,7 +71,8 @@ fn the_task_of_a_link_does_not_block(file: &File) -> Vec<String> {
         _ => OUTSIDE.contains(&path),
     };
     let found = paths(&tokens(product)).into_iter().filter(|(_, path)| may_block(path));
-    let text = |path: &[&str]| format!("`{}` may block the local clients: ask `Background`", path.join("::"));
+    let text =
+        |path: &[&str]| format!("`{}` may block the local clients: ask `BackgroundJobs`", path.join("::"));
     found.map(|(line, path)| finding(file, line, &text(&path))).collect()
 }
 

@@ -2,10 +2,10 @@
 //! them.
 //!
 //! # Call order
-//! [`Client::connect`], then [`Client::receive`] for what arrives, with [`Client::answer`] for every packet
+//! [`Client::connect`], then [`Client::receive`] for what arrives, with [`Client::acknowledge`] for every packet
 //! that it yields; in between whatever the client has to say. All methods append to a buffer of the caller.
 
-use crate::codec::{Decoded, Encode, PublishHeader, decode_next, encode_publish_header};
+use crate::codec::{DecodeOutcome, Encode, PublishHeader, decode_next, encode_publish_header};
 use crate::error::{DecodeError, EncodeError};
 use crate::id_table::IdTable;
 use crate::limits::DecodeLimits;
@@ -240,10 +240,10 @@ impl Client {
     ///
     /// # Errors
     /// [`DecodeError`].
-    pub fn receive<'a>(&mut self, input: &'a [u8]) -> Result<Decoded<'a>, DecodeError> {
+    pub fn receive<'a>(&mut self, input: &'a [u8]) -> Result<DecodeOutcome<'a>, DecodeError> {
         let decoded = decode_next(self.version, input, &self.limits)?;
-        if let Decoded::Packet { packet, .. } = &decoded {
-            self.note(packet);
+        if let DecodeOutcome::Packet { packet, .. } = &decoded {
+            self.on_packet(packet);
         }
         Ok(decoded)
     }
@@ -252,7 +252,7 @@ impl Client {
     ///
     /// # Errors
     /// [`EncodeError`].
-    pub fn answer(&self, out: &mut Vec<u8>, packet: &Packet<'_>) -> Result<(), EncodeError> {
+    pub fn acknowledge(&self, out: &mut Vec<u8>, packet: &Packet<'_>) -> Result<(), EncodeError> {
         let (kind, packet_id) = match packet {
             Packet::Publish(Publish { packet_id: Some(id), qos: Qos::AtLeastOnce, .. }) => {
                 (PacketType::Puback, *id)
@@ -280,7 +280,7 @@ impl Client {
         }
     }
 
-    fn note(&mut self, packet: &Packet<'_>) {
+    fn on_packet(&mut self, packet: &Packet<'_>) {
         match packet {
             Packet::Connack(connack) => {
                 let receive_maximum = connack.properties.receive_maximum().map_or(u16::MAX, NonZeroU16::get);

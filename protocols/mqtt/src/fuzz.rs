@@ -3,8 +3,8 @@
 //! Decoding takes no memory that its result could show: a packet borrows from the input. What
 //! [`fuzz_connection`] checks of memory is that a connection's identifiers stay within its limits.
 
-use crate::codec::{Decoded, Encode, decode, decode_next};
-use crate::connection::{Acceptance, Connection, DuplicateAnswer, Event, Received};
+use crate::codec::{DecodeOutcome, Encode, decode, decode_next};
+use crate::connection::{Acceptance, Connection, DuplicateAck, Event, ReceiveOutcome};
 use crate::limits::{ConnectionLimits, DecodeLimits};
 use crate::packet::Packet;
 use crate::property::{Property, PropertyIter};
@@ -17,7 +17,7 @@ const LIMITS: ConnectionLimits = ConnectionLimits {
     decode: DecodeLimits { packet_bytes_max: 2048, user_properties_max: 4, filters_max: 8 },
     login_packet_bytes_max: 512,
     login_ms_max: 1000,
-    inflight_publishes_max: 4,
+    in_flight_publishes_max: 4,
     unreleased_publishes_max: 8,
     inbound_aliases_max: 3,
     inbound_alias_bytes_max: 64,
@@ -30,7 +30,8 @@ const LIMITS: ConnectionLimits = ConnectionLimits {
 /// part of it is a packet.
 pub fn fuzz_decode(input: &[u8]) {
     for version in Version::ALL {
-        if let Ok(Decoded::Packet { packet, consumed }) = decode_next(version, input, &DecodeLimits::PROTOCOL)
+        if let Ok(DecodeOutcome::Packet { packet, consumed }) =
+            decode_next(version, input, &DecodeLimits::PROTOCOL)
         {
             check_round_trip(version, &packet);
             check_prefixes(version, &input[..consumed]);
@@ -51,7 +52,9 @@ fn check_prefixes(version: Version, packet: &[u8]) {
     let step = packet.len() / 64 + 1;
     for len in (0..packet.len()).step_by(step) {
         match decode_next(version, &packet[..len], &DecodeLimits::PROTOCOL) {
-            Ok(Decoded::Incomplete { needed }) => assert!(len < needed && needed <= packet.len().max(2)),
+            Ok(DecodeOutcome::Incomplete { needed }) => {
+                assert!(len < needed && needed <= packet.len().max(2))
+            }
             other => panic!("{len} bytes of {} are not incomplete: {other:?}", packet.len()),
         }
     }
@@ -67,23 +70,23 @@ pub fn fuzz_connection(input: &[u8]) {
     let mut out = Vec::new();
     for now in 0u64.. {
         match connection.receive(input, now) {
-            Ok(Received::Event { consumed, event }) => {
+            Ok(ReceiveOutcome::Event { consumed, event }) => {
                 assert!((2..=input.len()).contains(&consumed));
-                answer(&mut connection, &event, choice, &mut out, now);
+                respond(&mut connection, &event, choice, &mut out, now);
                 input = &input[consumed..];
             }
-            Ok(Received::Incomplete { needed }) => {
+            Ok(ReceiveOutcome::Incomplete { needed }) => {
                 assert!(needed > input.len() && needed <= LIMITS.decode.packet_bytes_max as usize);
                 break;
             }
-            Ok(Received::Blocked) => break,
+            Ok(ReceiveOutcome::Blocked) => break,
             Err(violation) => {
                 connection.reject(&mut out, &violation);
                 assert!(connection.receive(&[0xc0, 0], now).is_err());
                 break;
             }
         }
-        assert!(connection.inbound_in_flight() <= LIMITS.inflight_publishes_max);
+        assert!(connection.inbound_in_flight() <= LIMITS.in_flight_publishes_max);
     }
     if let Some(version) = connection.version() {
         check_output(version, &out);
@@ -91,7 +94,7 @@ pub fn fuzz_connection(input: &[u8]) {
 }
 
 /// Responds as a broker would, slowly if the choice says so.
-fn answer(connection: &mut Connection, event: &Event<'_>, choice: u8, out: &mut Vec<u8>, now: u64) {
+fn respond(connection: &mut Connection, event: &Event<'_>, choice: u8, out: &mut Vec<u8>, now: u64) {
     let slow = choice & 1 != 0;
     match event {
         Event::Connect(_) if choice & 2 == 0 => {
@@ -100,7 +103,7 @@ fn answer(connection: &mut Connection, event: &Event<'_>, choice: u8, out: &mut 
         Event::Connect(_) if choice & 4 == 0 => {
             let _ = connection.authenticate(out, ReasonCode::ContinueAuthentication, None);
         }
-        Event::Connect(_) => connection.refuse(out, ReasonCode::NotAuthorized, ()),
+        Event::Connect(_) => connection.reject_login(out, ReasonCode::NotAuthorized, ()),
         Event::Publish(publish) => {
             assert!(!connection.topic(publish.topic).is_empty());
             match publish.packet_id {
@@ -115,7 +118,7 @@ fn answer(connection: &mut Connection, event: &Event<'_>, choice: u8, out: &mut 
                 _ => {}
             }
         }
-        Event::Duplicate { packet_id, answer: DuplicateAnswer::Pubrec } => {
+        Event::Duplicate { packet_id, ack: DuplicateAck::Pubrec } => {
             assert!(connection.pubrec(out, *packet_id, ReasonCode::Success, ()));
         }
         Event::Pubrel { ack, known } if *known && !slow => {
@@ -136,7 +139,7 @@ fn answer(connection: &mut Connection, event: &Event<'_>, choice: u8, out: &mut 
 fn check_output(version: Version, mut out: &[u8]) {
     while !out.is_empty() {
         match decode_next(version, out, &DecodeLimits::PROTOCOL) {
-            Ok(Decoded::Packet { packet, consumed }) => {
+            Ok(DecodeOutcome::Packet { packet, consumed }) => {
                 assert!(!matches!(packet.packet_type(), PacketType::Connect | PacketType::Subscribe));
                 out = &out[consumed..];
             }

@@ -118,18 +118,18 @@ impl IdTable {
     #[inline]
     fn close_gap(&mut self, mut gap: usize) {
         let mask = self.slots.len() - 1;
-        let mut probe = gap;
+        let mut at = gap;
         loop {
-            probe = (probe + 1) & mask;
-            let slot = self.slots[probe];
+            at = (at + 1) & mask;
+            let slot = self.slots[at];
             if slot.id == 0 {
                 break;
             }
-            let from_home = probe.wrapping_sub(self.home(slot.id)) & mask;
-            let from_gap = probe.wrapping_sub(gap) & mask;
+            let from_home = at.wrapping_sub(self.home(slot.id)) & mask;
+            let from_gap = at.wrapping_sub(gap) & mask;
             if from_home >= from_gap {
                 self.slots[gap] = slot;
-                gap = probe;
+                gap = at;
             }
         }
         self.slots[gap] = Slot::default();

@@ -69,8 +69,10 @@ pub mod summary;
 pub mod topic;
 pub mod types;
 
-pub use codec::{Decoded, Encode, Frame, PublishHeader, decode, decode_next, encode_publish_header, peek};
-pub use connection::{Connection, Event, Received, Violation};
+pub use codec::{
+    DecodeOutcome, Encode, FixedHeader, PublishHeader, decode, decode_next, encode_publish_header, peek,
+};
+pub use connection::{Connection, Event, ReceiveOutcome, Violation};
 pub use error::{DecodeError, EncodeError};
 pub use limits::{ConnectionLimits, DecodeLimits};
 pub use packet::Packet;

@@ -41,7 +41,7 @@ pub struct ConnectionLimits {
     /// Most inbound PUBLISH packets of QoS 1 and 2 without a final acknowledgement, at least 1: Receive
     /// Maximum of MQTT 5.0. A client that sends more is [blocked](crate::Received::Blocked), unless it speaks
     /// MQTT 5.0 and all of them have QoS 2.
-    pub inflight_publishes_max: u16,
+    pub in_flight_publishes_max: u16,
     /// Most inbound identifiers that a client before MQTT 5.0 has in use, unreleased QoS 2 messages included.
     /// Those do not block it, because the PUBREL that it would have to send lies behind; one more ends the
     /// connection.
@@ -64,7 +64,7 @@ impl Default for ConnectionLimits {
             decode: DecodeLimits::default(),
             login_packet_bytes_max: 64 << 10,
             login_ms_max: 10_000,
-            inflight_publishes_max: 1024,
+            in_flight_publishes_max: 1024,
             unreleased_publishes_max: 4096,
             inbound_aliases_max: 16,
             inbound_alias_bytes_max: 4096,
@@ -82,7 +82,7 @@ impl ConnectionLimits {
         // Count two 4-byte slots for each identifier, since the table is at most half full. The sum adds half
         // again for the old table while it grows.
         let ids =
-            larger(self.inflight_publishes_max, self.unreleased_publishes_max).next_power_of_two() * 2 * 4;
+            larger(self.in_flight_publishes_max, self.unreleased_publishes_max).next_power_of_two() * 2 * 4;
         // Count 24 bytes for each topic alias, and twice that because the lists grow by doubling.
         let aliases = (self.inbound_aliases_max as usize + self.outbound_aliases_max as usize) * 2 * 24;
         let topics = self.inbound_alias_bytes_max as usize + self.outbound_alias_bytes_max as usize;

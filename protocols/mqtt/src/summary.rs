@@ -11,7 +11,7 @@ use alloc::format;
 use alloc::string::String;
 use core::fmt::{self, Write};
 
-use crate::codec::{Frame, peek};
+use crate::codec::{FixedHeader, peek};
 use crate::error::DecodeError;
 use crate::limits::DecodeLimits;
 use crate::packet::Packet;
@@ -26,20 +26,20 @@ const TEXT_BYTES_MAX: usize = 200;
 const LISTED_MAX: usize = 4;
 
 /// Finds the topic that an alias stands for.
-pub(crate) type Aliases<'f, 't> = &'f dyn Fn(TopicAlias) -> Option<&'t str>;
+pub(crate) type AliasLookup<'f, 't> = &'f dyn Fn(TopicAlias) -> Option<&'t str>;
 
 /// One packet in words, which `Display` writes. The words are for people, and may change.
 #[derive(Clone, Debug)]
-pub struct Summary {
-    frame: Frame,
+pub struct PacketSummary {
+    frame: FixedHeader,
     version: Version,
     fields: String,
 }
 
-impl Summary {
+impl PacketSummary {
     /// Summarises the packet that `input` starts with. `None`: it does not start with a fixed header.
-    pub fn of(version: Version, input: &[u8]) -> Option<Summary> {
-        Summary::with_aliases(version, input, &|_| None)
+    pub fn of(version: Version, input: &[u8]) -> Option<PacketSummary> {
+        PacketSummary::with_aliases(version, input, &|_| None)
     }
 
     /// Bytes of the whole packet, which may be more than the input had.
@@ -49,15 +49,19 @@ impl Summary {
 
     /// Keeps only the type and the size. In a malformed packet, any field may hold a secret.
     #[must_use]
-    pub fn without_fields(self) -> Summary {
-        Summary { fields: String::new(), ..self }
+    pub fn without_fields(self) -> PacketSummary {
+        PacketSummary { fields: String::new(), ..self }
     }
 
-    pub(crate) fn with_aliases(version: Version, input: &[u8], aliases: Aliases<'_, '_>) -> Option<Summary> {
+    pub(crate) fn with_aliases(
+        version: Version,
+        input: &[u8],
+        aliases: AliasLookup<'_, '_>,
+    ) -> Option<PacketSummary> {
         let frame = peek(input, u32::MAX).ok()??;
         let packet = input.get(..frame.total_len()).unwrap_or(input);
         let body = Reader::new(packet.get(usize::from(frame.header_len)..)?);
-        let mut summary = Summary { frame, version, fields: String::new() };
+        let mut summary = PacketSummary { frame, version, fields: String::new() };
         let _rest_is_unreadable = match frame.packet_type {
             PacketType::Connect => summary.connect(packet),
             PacketType::Connack => summary.connack(body),
@@ -65,8 +69,8 @@ impl Summary {
             PacketType::Puback | PacketType::Pubrec | PacketType::Pubrel | PacketType::Pubcomp => {
                 summary.ack(body)
             }
-            PacketType::Subscribe | PacketType::Unsubscribe => summary.list(body, Summary::filter),
-            PacketType::Suback | PacketType::Unsuback => summary.list(body, Summary::filter_reason),
+            PacketType::Subscribe | PacketType::Unsubscribe => summary.list(body, PacketSummary::filter),
+            PacketType::Suback | PacketType::Unsuback => summary.list(body, PacketSummary::filter_reason),
             PacketType::Disconnect | PacketType::Auth => summary.optional_reason(body),
             PacketType::Pingreq | PacketType::Pingresp => Ok(()),
         };
@@ -97,7 +101,7 @@ impl Summary {
         Ok(())
     }
 
-    fn publish(&mut self, mut body: Reader<'_>, aliases: Aliases<'_, '_>) -> Result<(), DecodeError> {
+    fn publish(&mut self, mut body: Reader<'_>, aliases: AliasLookup<'_, '_>) -> Result<(), DecodeError> {
         let body_bytes = body.rest().len();
         let flags = self.frame.first_byte;
         let qos = flags >> 1 & 0x03;
@@ -143,7 +147,7 @@ impl Summary {
     fn list(
         &mut self,
         mut body: Reader<'_>,
-        item: fn(&mut Summary, &mut Reader<'_>) -> Result<(), DecodeError>,
+        item: fn(&mut PacketSummary, &mut Reader<'_>) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
         self.field("id", body.u16()?);
         if self.version.is_v5() {
@@ -203,7 +207,7 @@ impl Summary {
     }
 }
 
-impl fmt::Display for Summary {
+impl fmt::Display for PacketSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = format!("{:?}", self.frame.packet_type).to_ascii_uppercase();
         write!(f, "{name}{} bytes={}", self.fields, self.packet_bytes())
@@ -255,7 +259,7 @@ mod tests {
     #[test]
     fn a_summary_has_the_fields_of_its_packet_and_no_secret() {
         for (version, packet, expected) in PACKETS {
-            assert_eq!(Summary::of(version, packet).unwrap().to_string(), expected);
+            assert_eq!(PacketSummary::of(version, packet).unwrap().to_string(), expected);
         }
     }
 
@@ -265,7 +269,7 @@ mod tests {
             for at in 0..packet.len() {
                 for byte in 0..=u8::MAX {
                     let damaged = [&packet[..at], &[byte], &packet[at + 1..]].concat();
-                    let summary = Summary::of(version, &damaged);
+                    let summary = PacketSummary::of(version, &damaged);
                     assert!(summary.is_none_or(|it| !it.to_string().contains(char::is_control)));
                 }
             }
@@ -275,7 +279,7 @@ mod tests {
     #[test]
     fn a_long_topic_is_cut_off() {
         let packet = [&b"\x30\x82\x08\x04\0"[..], &[1; 1024]].concat();
-        let line = Summary::of(Version::V311, &packet).unwrap().to_string();
+        let line = PacketSummary::of(Version::V311, &packet).unwrap().to_string();
         assert!(line.len() < 2 * TEXT_BYTES_MAX && line.contains("…\" qos=0"), "{line}");
     }
 }

@@ -49,7 +49,7 @@ pub fn check_topic_name(name: &str) -> Result<(), TopicFault> {
     if name.len() > TOPIC_BYTES_MAX {
         return Err(TopicFault::TooLong);
     }
-    match holds_wildcard_or_nul(name.as_bytes()) {
+    match contains_wildcard_or_nul(name.as_bytes()) {
         false => Ok(()),
         true if name.as_bytes().contains(&0) => Err(TopicFault::NulCharacter),
         true => Err(TopicFault::WildcardInName),
@@ -83,7 +83,7 @@ pub fn split_shared(filter: &str) -> Option<(&str, &str)> {
 /// Whether a byte is `+`, `#` or 0. Eight bytes at a time, because every PUBLISH passes here and topics are
 /// short.
 #[inline]
-fn holds_wildcard_or_nul(bytes: &[u8]) -> bool {
+fn contains_wildcard_or_nul(bytes: &[u8]) -> bool {
     let Some(last) = bytes.last_chunk::<8>() else {
         return bytes.iter().any(|byte| matches!(byte, b'+' | b'#' | 0));
     };
@@ -152,14 +152,14 @@ mod tests {
                     let mut name = alloc::vec![b'x'; len];
                     name[at] = bad;
                     assert_eq!(
-                        holds_wildcard_or_nul(&name),
+                        contains_wildcard_or_nul(&name),
                         matches!(bad, b'+' | b'#' | 0),
                         "{bad} at {at}/{len}"
                     );
                 }
             }
         }
-        assert!(!holds_wildcard_or_nul("€€€€\u{a3}\u{ab}€€".as_bytes()));
+        assert!(!contains_wildcard_or_nul("€€€€\u{a3}\u{ab}€€".as_bytes()));
     }
 
     #[test]

@@ -2,16 +2,16 @@
 
 use crate::support::{Peer, connect, id, publish, saying};
 use tidegate_mqtt::Version::{V5, V31, V311};
-use tidegate_mqtt::connection::{DuplicateAnswer, SendError};
+use tidegate_mqtt::connection::{DuplicateAck, SendError};
 use tidegate_mqtt::packet::{Disconnect, Packet, SubscribeFilter, SubscribeOptions};
 use tidegate_mqtt::{
     ConnectionLimits, DecodeLimits, Encode, Event, PacketType, Property, PublishHeader, Qos, ReasonCode,
-    Received, SubscriptionId, TopicAlias, Version, Violation,
+    ReceiveOutcome, SubscriptionId, TopicAlias, Version, Violation,
 };
 
 fn limits() -> ConnectionLimits {
     ConnectionLimits {
-        inflight_publishes_max: 2,
+        in_flight_publishes_max: 2,
         unreleased_publishes_max: 16,
         inbound_aliases_max: 2,
         ..ConnectionLimits::default()
@@ -47,11 +47,11 @@ fn qos_2_is_taken_released_and_completed() {
         let mut peer = Peer::open(version, limits());
         let bytes = publish(version, Qos::ExactlyOnce, "t", Some(7), ());
         assert!(matches!(peer.event(&bytes), Event::Publish(_)));
-        let pending = Event::Duplicate { packet_id: id(7), answer: DuplicateAnswer::Pending };
+        let pending = Event::Duplicate { packet_id: id(7), ack: DuplicateAck::Pending };
         assert_eq!(peer.event(&bytes), pending, "PUBREC is not sent yet");
         let mut out = Vec::new();
         assert!(peer.connection.pubrec(&mut out, id(7), ReasonCode::Success, ()));
-        let again = Event::Duplicate { packet_id: id(7), answer: DuplicateAnswer::Pubrec };
+        let again = Event::Duplicate { packet_id: id(7), ack: DuplicateAck::Pubrec };
         assert_eq!(peer.event(&bytes), again);
         assert!(peer.connection.pubrec(&mut out, id(7), ReasonCode::Success, ()));
         let released = peer.event(&[0x62, 2, 0, 7]);
@@ -112,7 +112,7 @@ fn more_messages_than_receive_maximum_wait_for_a_puback_or_end_the_connection() 
     let mut out = Vec::new();
     peer.connection.pubrec(&mut out, id(2), ReasonCode::Success, ());
     let third = publish(V5, Qos::AtLeastOnce, "t", Some(3), ());
-    assert_eq!(peer.receive(&third), Ok(Received::Blocked));
+    assert_eq!(peer.receive(&third), Ok(ReceiveOutcome::Blocked));
     assert!(peer.connection.puback(&mut out, id(1), ReasonCode::Success, ()));
     assert!(matches!(peer.event(&third), Event::Publish(_)));
     assert!(peer.connection.puback(&mut out, id(3), ReasonCode::Success, ()));
@@ -130,7 +130,7 @@ fn more_messages_than_the_window_slow_an_older_client_down() {
         peer.event(&publish(version, Qos::AtLeastOnce, "t", Some(1), ()));
         peer.event(&publish(version, Qos::ExactlyOnce, "t", Some(2), ()));
         let third = publish(version, Qos::ExactlyOnce, "t", Some(3), ());
-        assert_eq!(peer.receive(&third), Ok(Received::Blocked));
+        assert_eq!(peer.receive(&third), Ok(ReceiveOutcome::Blocked));
         assert_eq!(peer.connection.deadline(), None, "its pings wait unread");
         // What the client would have to do to release message 2 lies behind message 3, so PUBREC is enough.
         peer.connection.pubrec(&mut Vec::new(), id(2), ReasonCode::Success, ());
@@ -159,13 +159,13 @@ fn an_identifier_in_use_is_refused_in_mqtt_5_and_waits_in_older_versions() {
         peer.event(&bytes);
         let mut repeated = bytes.clone();
         repeated[0] |= 0x08;
-        let pending = Event::Duplicate { packet_id: id(1), answer: DuplicateAnswer::Pending };
+        let pending = Event::Duplicate { packet_id: id(1), ack: DuplicateAck::Pending };
         assert_eq!(peer.event(&repeated), pending);
         if version == V5 {
             assert_eq!(peer.violation(&bytes), Violation::PacketIdInUse(id(1)));
             continue;
         }
-        assert_eq!(peer.receive(&bytes), Ok(Received::Blocked));
+        assert_eq!(peer.receive(&bytes), Ok(ReceiveOutcome::Blocked));
         peer.connection.puback(&mut Vec::new(), id(1), ReasonCode::Success, ());
         assert!(matches!(peer.event(&bytes), Event::Publish(_)));
     }
@@ -183,7 +183,7 @@ fn an_identifier_of_an_unreleased_message_may_carry_one_of_level_1_beside_it() {
         assert_eq!(peer.connection.inbound_in_flight(), 1);
         let mut repeated = bytes.clone();
         repeated[0] |= 0x08;
-        let pending = Event::Duplicate { packet_id: id(1), answer: DuplicateAnswer::Pending };
+        let pending = Event::Duplicate { packet_id: id(1), ack: DuplicateAck::Pending };
         assert_eq!(peer.event(&repeated), pending);
         // The older message is released in the midst of it.
         let mut out = Vec::new();
@@ -210,17 +210,17 @@ fn what_comes_beside_an_unreleased_message_counts_for_itself_and_leaves_it_alone
             assert!(matches!(peer.event(&first), Event::Publish(_)));
             match version {
                 V5 => assert_eq!(peer.violation(&first), Violation::PacketIdInUse(id(1))),
-                _ => assert_eq!(peer.receive(&first), Ok(Received::Blocked)),
+                _ => assert_eq!(peer.receive(&first), Ok(ReceiveOutcome::Blocked)),
             }
             assert!(peer.connection.puback(&mut out, id(1), ReasonCode::Success, ()));
         }
-        let answer = DuplicateAnswer::Pubrec;
-        assert_eq!(peer.event(&second), Event::Duplicate { packet_id: id(1), answer });
+        let ack = DuplicateAck::Pubrec;
+        assert_eq!(peer.event(&second), Event::Duplicate { packet_id: id(1), ack });
         // The quota is two, and the message of level 2 takes one of it in MQTT 5.0.
         peer.event(&first);
         let third = publish(version, Qos::AtLeastOnce, "t", Some(3), ());
         match version {
-            V5 => assert_eq!(peer.receive(&third), Ok(Received::Blocked)),
+            V5 => assert_eq!(peer.receive(&third), Ok(ReceiveOutcome::Blocked)),
             _ => assert!(matches!(peer.event(&third), Event::Publish(_))),
         }
     }
@@ -236,8 +236,8 @@ fn messages_of_an_earlier_connection_are_recognised() {
         assert_eq!(peer.connection.inbound_in_flight(), 0, "the quota starts anew");
         let mut repeated = publish(version, Qos::ExactlyOnce, "t", Some(1), ());
         repeated[0] |= 0x08;
-        let answer = DuplicateAnswer::Pubrec;
-        assert_eq!(peer.event(&repeated), Event::Duplicate { packet_id: id(1), answer });
+        let ack = DuplicateAck::Pubrec;
+        assert_eq!(peer.event(&repeated), Event::Duplicate { packet_id: id(1), ack });
         let mut out = Vec::new();
         assert!(peer.connection.pubrec(&mut out, id(1), ReasonCode::Success, ()));
         for n in [1, 2] {
@@ -254,7 +254,7 @@ fn a_topic_alias_stands_for_the_last_topic_that_it_was_given() {
     for topic in ["a", "b"] {
         peer.event(&publish(V5, Qos::AtMostOnce, topic, None, alias(1)));
         let bytes = publish(V5, Qos::AtMostOnce, "", None, alias(1));
-        let Ok(Received::Event { event: Event::Publish(publish), .. }) = peer.receive(&bytes) else {
+        let Ok(ReceiveOutcome::Event { event: Event::Publish(publish), .. }) = peer.receive(&bytes) else {
             panic!()
         };
         assert_eq!(peer.connection.topic(publish.topic), topic);
@@ -303,7 +303,7 @@ fn size_limits_are_smaller_before_the_login_and_apply_to_the_header() {
     let mut peer = Peer::new(limits);
     assert_eq!(peer.violation(&[0x10, 49]).reason_code(), ReasonCode::PacketTooLarge);
     let mut peer = Peer::open(V5, limits);
-    assert_eq!(peer.receive(&[0x30, 0xc5, 0x01]), Ok(Received::Incomplete { needed: 200 }));
+    assert_eq!(peer.receive(&[0x30, 0xc5, 0x01]), Ok(ReceiveOutcome::Incomplete { needed: 200 }));
     let violation = peer.violation(&[0x30, 0xc6, 0x01]);
     assert_eq!(
         peer.rejected(&violation),

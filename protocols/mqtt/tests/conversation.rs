@@ -5,8 +5,8 @@ use crate::support::{anonymous, id};
 use tidegate_mqtt::client::{Client, ClientError};
 use tidegate_mqtt::packet::{Connect, Packet, SubscribeFilter, SubscribeOptions};
 use tidegate_mqtt::{
-    Connection, ConnectionLimits, DecodeLimits, Decoded, Event, PublishHeader, Qos, ReasonCode, Received,
-    Version,
+    Connection, ConnectionLimits, DecodeLimits, DecodeOutcome, Event, PublishHeader, Qos, ReasonCode,
+    ReceiveOutcome, Version,
 };
 
 /// A server that echoes every message to its client with the same quality of service, ids counted from 1.
@@ -21,7 +21,7 @@ struct Server {
 
 impl Server {
     fn new() -> Server {
-        let limits = ConnectionLimits { inflight_publishes_max: 3, ..ConnectionLimits::default() };
+        let limits = ConnectionLimits { in_flight_publishes_max: 3, ..ConnectionLimits::default() };
         let connection = Connection::new(limits, 0);
         Server { connection, input: Vec::new(), out: Vec::new(), taken: Vec::new(), settled: 0, next: 1 }
     }
@@ -30,7 +30,7 @@ impl Server {
         self.input.extend_from_slice(bytes);
         let input = std::mem::take(&mut self.input);
         let mut rest = &input[..];
-        while let Received::Event { consumed, event } = self.connection.receive(rest, 0).unwrap() {
+        while let ReceiveOutcome::Event { consumed, event } = self.connection.receive(rest, 0).unwrap() {
             self.handle(&event);
             rest = &rest[consumed..];
         }
@@ -90,11 +90,11 @@ fn talk(client: &mut Client, server: &mut Server, out: &mut Vec<u8>, piece: usiz
         }
         for bytes in std::mem::take(&mut server.out).chunks(piece) {
             input.extend_from_slice(bytes);
-            while let Decoded::Packet { packet, consumed } = client.receive(&input.clone()).unwrap() {
+            while let DecodeOutcome::Packet { packet, consumed } = client.receive(&input.clone()).unwrap() {
                 if let Packet::Publish(publish) = packet {
                     received.push(publish.payload.to_vec());
                 }
-                client.answer(out, &packet).unwrap();
+                client.acknowledge(out, &packet).unwrap();
                 input.drain(..consumed);
             }
         }

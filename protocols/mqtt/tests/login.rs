@@ -5,12 +5,13 @@ use tidegate_mqtt::Version::{V5, V31, V311};
 use tidegate_mqtt::connection::{Acceptance, SendError};
 use tidegate_mqtt::packet::{Auth, Connect, Packet};
 use tidegate_mqtt::{
-    ConnectionLimits, Encode, Event, PacketType, Property, Qos, ReasonCode, Received, Version, Violation,
+    ConnectionLimits, Encode, Event, PacketType, Property, Qos, ReasonCode, ReceiveOutcome, Version,
+    Violation,
 };
 
 fn limits() -> ConnectionLimits {
     ConnectionLimits {
-        inflight_publishes_max: 2,
+        in_flight_publishes_max: 2,
         unreleased_publishes_max: 16,
         inbound_aliases_max: 2,
         ..ConnectionLimits::default()
@@ -84,7 +85,7 @@ fn what_follows_connect_waits_for_the_answer() {
     let mut peer = Peer::new(limits());
     peer.event(&connect(V311, ()));
     let early = publish(V311, Qos::AtMostOnce, "t", None, ());
-    assert_eq!(peer.receive(&early), Ok(Received::Blocked));
+    assert_eq!(peer.receive(&early), Ok(ReceiveOutcome::Blocked));
     peer.accept();
     assert!(matches!(peer.event(&early), Event::Publish(_)));
 }
@@ -140,7 +141,7 @@ fn a_refusal_carries_the_reason_in_the_words_of_the_version() {
         let mut peer = Peer::new(limits());
         peer.event(&connect(version, ()));
         let mut out = Vec::new();
-        peer.connection.refuse(&mut out, ReasonCode::NotAuthorized, Property::ReasonString("no"));
+        peer.connection.reject_login(&mut out, ReasonCode::NotAuthorized, Property::ReasonString("no"));
         assert_eq!(out, expected);
         assert_eq!(peer.violation(&[0xc0, 0]), Violation::Closed);
     }
@@ -172,7 +173,7 @@ fn a_large_packet_on_a_slow_link_is_a_sign_of_life() {
     let mut peer = Peer::open(V311, limits());
     let bytes = [&[0x30, 0xff, 0x7f][..], &[0; 3000]].concat();
     peer.now = 1_000;
-    assert!(matches!(peer.receive(&bytes[..3]), Ok(Received::Incomplete { needed: 16_386 })));
+    assert!(matches!(peer.receive(&bytes[..3]), Ok(ReceiveOutcome::Incomplete { needed: 16_386 })));
     assert_eq!(peer.connection.deadline(), Some(90_000), "three bytes are none");
     assert!(peer.receive(&bytes[..2000]).is_ok());
     assert_eq!(peer.connection.deadline(), Some(91_000));
@@ -305,6 +306,6 @@ fn what_is_told_beside_the_limits_is_left_out_where_it_may_be() {
     peer.event(&connect(V5, Property::MaximumPacketSize(20.try_into().unwrap())));
     out.clear();
     assert!(peer.connection.accept(&mut out, &long, 0).is_err() && out.is_empty());
-    let violation = peer.connection.too_small_a_client();
+    let violation = peer.connection.packet_size_violation();
     assert_eq!(peer.rejected(&violation), [0x20, 3, 0, 0x83, 0]);
 }

@@ -13,8 +13,8 @@ use tidegate_mqtt::packet::{
 use tidegate_mqtt::property::{PropertyContext, PropertyId};
 use tidegate_mqtt::topic::{check_topic_filter, check_topic_name};
 use tidegate_mqtt::{
-    DecodeLimits, Decoded, Encode, PacketId, PacketType, Properties, Property, PropertyList, Qos, ReasonCode,
-    SubscriptionId, TopicAlias, Version,
+    DecodeLimits, DecodeOutcome, Encode, PacketId, PacketType, Properties, Property, PropertyList, Qos,
+    ReasonCode, SubscriptionId, TopicAlias, Version,
 };
 
 /// Storage that properties borrow from.
@@ -150,7 +150,9 @@ fn check_bytes(version: Version, bytes: &[u8]) -> Result<(), TestCaseError> {
     for len in 0..bytes.len() {
         let cut = tidegate_mqtt::decode_next(version, &bytes[..len], &DecodeLimits::PROTOCOL);
         match cut {
-            Ok(Decoded::Incomplete { needed }) => prop_assert!(needed > len && needed <= bytes.len().max(2)),
+            Ok(DecodeOutcome::Incomplete { needed }) => {
+                prop_assert!(needed > len && needed <= bytes.len().max(2))
+            }
             other => prop_assert!(false, "cut at {}: {:?}", len, other),
         }
     }

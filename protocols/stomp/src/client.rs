@@ -4,7 +4,7 @@
 //! [`Client::connect`], then [`Client::receive`] for what arrives; CONNECTED sets the version. In between
 //! whatever the client has to say. All methods append to a buffer of the caller, and nothing if they fail.
 
-use crate::codec::{Decoded, Decoder, FrameWriter};
+use crate::codec::{DecodeOutcome, Decoder, FrameWriter};
 use crate::error::{DecodeError, EncodeError};
 use crate::frame::Frame;
 use crate::limits::DecodeLimits;
@@ -13,7 +13,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 /// Headers beside those that a method names, such as `receipt` and `transaction`.
-pub type Extra<'h> = &'h [(&'h str, &'h str)];
+pub type ExtraHeaders<'h> = &'h [(&'h str, &'h str)];
 
 /// What a client says in CONNECT.
 #[derive(Clone, Copy, Debug)]
@@ -70,9 +70,9 @@ impl Client {
     ///
     /// # Errors
     /// [`DecodeError`].
-    pub fn receive<'a>(&mut self, input: &'a [u8]) -> Result<Decoded<'a>, DecodeError> {
+    pub fn receive<'a>(&mut self, input: &'a [u8]) -> Result<DecodeOutcome<'a>, DecodeError> {
         let decoded = self.decoder.decode(self.version, input, &self.limits)?;
-        if let Decoded::Frame { frame, .. } = &decoded
+        if let DecodeOutcome::Frame { frame, .. } = &decoded
             && frame.command == Command::Connected
         {
             self.version = frame.version;
@@ -89,7 +89,7 @@ impl Client {
         out: &mut Vec<u8>,
         destination: &str,
         body: &[u8],
-        extra: Extra<'_>,
+        extra: ExtraHeaders<'_>,
     ) -> Result<(), EncodeError> {
         let mut frame = FrameWriter::new(out, self.version, Command::Send)?;
         frame.content_length(body.len())?.header("destination", destination)?;
@@ -107,7 +107,7 @@ impl Client {
         id: &str,
         destination: &str,
         ack: AckMode,
-        extra: Extra<'_>,
+        extra: ExtraHeaders<'_>,
     ) -> Result<(), EncodeError> {
         let mut frame = FrameWriter::new(out, self.version, Command::Subscribe)?;
         frame.header("id", id)?.header("destination", destination)?.header("ack", ack.as_str())?;
@@ -119,7 +119,12 @@ impl Client {
     ///
     /// # Errors
     /// [`EncodeError`].
-    pub fn unsubscribe(&self, out: &mut Vec<u8>, id: &str, extra: Extra<'_>) -> Result<(), EncodeError> {
+    pub fn unsubscribe(
+        &self,
+        out: &mut Vec<u8>,
+        id: &str,
+        extra: ExtraHeaders<'_>,
+    ) -> Result<(), EncodeError> {
         self.named(out, Command::Unsubscribe, "id", id, extra)
     }
 
@@ -127,23 +132,38 @@ impl Client {
     ///
     /// # Errors
     /// [`EncodeError`].
-    pub fn ack(&self, out: &mut Vec<u8>, message: &Frame<'_>, extra: Extra<'_>) -> Result<(), EncodeError> {
-        self.answer(out, Command::Ack, message, extra)
+    pub fn ack(
+        &self,
+        out: &mut Vec<u8>,
+        message: &Frame<'_>,
+        extra: ExtraHeaders<'_>,
+    ) -> Result<(), EncodeError> {
+        self.write_ack(out, Command::Ack, message, extra)
     }
 
     /// Writes NACK for a MESSAGE.
     ///
     /// # Errors
     /// [`EncodeError`]; STOMP 1.0 has no NACK.
-    pub fn nack(&self, out: &mut Vec<u8>, message: &Frame<'_>, extra: Extra<'_>) -> Result<(), EncodeError> {
-        self.answer(out, Command::Nack, message, extra)
+    pub fn nack(
+        &self,
+        out: &mut Vec<u8>,
+        message: &Frame<'_>,
+        extra: ExtraHeaders<'_>,
+    ) -> Result<(), EncodeError> {
+        self.write_ack(out, Command::Nack, message, extra)
     }
 
     /// Writes BEGIN.
     ///
     /// # Errors
     /// [`EncodeError`].
-    pub fn begin(&self, out: &mut Vec<u8>, transaction: &str, extra: Extra<'_>) -> Result<(), EncodeError> {
+    pub fn begin(
+        &self,
+        out: &mut Vec<u8>,
+        transaction: &str,
+        extra: ExtraHeaders<'_>,
+    ) -> Result<(), EncodeError> {
         self.named(out, Command::Begin, "transaction", transaction, extra)
     }
 
@@ -151,7 +171,12 @@ impl Client {
     ///
     /// # Errors
     /// [`EncodeError`].
-    pub fn commit(&self, out: &mut Vec<u8>, transaction: &str, extra: Extra<'_>) -> Result<(), EncodeError> {
+    pub fn commit(
+        &self,
+        out: &mut Vec<u8>,
+        transaction: &str,
+        extra: ExtraHeaders<'_>,
+    ) -> Result<(), EncodeError> {
         self.named(out, Command::Commit, "transaction", transaction, extra)
     }
 
@@ -159,7 +184,12 @@ impl Client {
     ///
     /// # Errors
     /// [`EncodeError`].
-    pub fn abort(&self, out: &mut Vec<u8>, transaction: &str, extra: Extra<'_>) -> Result<(), EncodeError> {
+    pub fn abort(
+        &self,
+        out: &mut Vec<u8>,
+        transaction: &str,
+        extra: ExtraHeaders<'_>,
+    ) -> Result<(), EncodeError> {
         self.named(out, Command::Abort, "transaction", transaction, extra)
     }
 
@@ -176,12 +206,12 @@ impl Client {
         out.push(b'\n');
     }
 
-    fn answer(
+    fn write_ack(
         &self,
         out: &mut Vec<u8>,
         command: Command,
         message: &Frame<'_>,
-        extra: Extra<'_>,
+        extra: ExtraHeaders<'_>,
     ) -> Result<(), EncodeError> {
         let value = |name| message.headers.get(name).unwrap_or_default();
         let mut frame = FrameWriter::new(out, self.version, command)?;
@@ -202,7 +232,7 @@ impl Client {
         command: Command,
         name: &str,
         value: &str,
-        extra: Extra<'_>,
+        extra: ExtraHeaders<'_>,
     ) -> Result<(), EncodeError> {
         let mut frame = FrameWriter::new(out, self.version, command)?;
         frame.header(name, value)?.headers(extra.iter().copied())?;

@@ -1,6 +1,6 @@
 //! Frames as views of the bytes they came in.
 
-use crate::syntax::Syntax;
+use crate::syntax::HeaderSyntax;
 use crate::types::{Command, Version};
 use alloc::borrow::Cow;
 use core::fmt;
@@ -34,7 +34,7 @@ impl fmt::Debug for Frame<'_> {
 pub struct Headers<'a> {
     /// Checked lines, each with its line feed, without the blank line.
     lines: &'a str,
-    syntax: Syntax,
+    syntax: HeaderSyntax,
 }
 
 /// A decoded header.
@@ -66,8 +66,8 @@ pub fn is_control_header(name: &str) -> bool {
 }
 
 impl<'a> Headers<'a> {
-    /// `lines` have passed [`Syntax::check_line`].
-    pub(crate) const fn new(lines: &'a str, syntax: Syntax) -> Headers<'a> {
+    /// `lines` have passed [`HeaderSyntax::check_line`].
+    pub(crate) const fn new(lines: &'a str, syntax: HeaderSyntax) -> Headers<'a> {
         Headers { lines, syntax }
     }
 
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn the_first_of_repeated_headers_wins_and_all_are_kept() {
-        let headers = Headers::new("foo:World\nfoo:Hello\n", Syntax::V12);
+        let headers = Headers::new("foo:World\nfoo:Hello\n", HeaderSyntax::V12);
         assert_eq!(headers.get("foo").as_deref(), Some("World"));
         let values: Vec<_> = headers.iter().map(|header| header.value).collect();
         assert_eq!(values, ["World", "Hello"]);
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn escaped_names_are_found_by_what_they_mean() {
-        let headers = Headers::new("k\\cey:1\nk:2\n", Syntax::V11);
+        let headers = Headers::new("k\\cey:1\nk:2\n", HeaderSyntax::V11);
         assert_eq!(headers.get("k:ey").as_deref(), Some("1"));
         assert_eq!(headers.get("k\\cey"), None);
         assert_eq!(headers.get("k").as_deref(), Some("2"));
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn nothing_shows_the_passcode() {
-        for syntax in [Syntax::Plain, Syntax::V10, Syntax::V12] {
+        for syntax in [HeaderSyntax::Plain, HeaderSyntax::V10, HeaderSyntax::V12] {
             let shown = format!("{:?}", Headers::new("login:u\npasscode: SECRET-77\n", syntax));
             assert!(shown.contains("login") && !shown.contains("SECRET"), "{shown}");
         }
@@ -161,7 +161,8 @@ mod tests {
 
     #[test]
     fn control_headers_do_not_belong_to_the_message() {
-        let headers = Headers::new("receipt:r\nx:1\nmessage-id:7\nack:y\ncontent-type:t\n", Syntax::V12);
+        let headers =
+            Headers::new("receipt:r\nx:1\nmessage-id:7\nack:y\ncontent-type:t\n", HeaderSyntax::V12);
         let names: Vec<_> = headers.user().map(|header| header.name).collect();
         assert_eq!(names, ["x", "content-type"]);
     }

@@ -64,8 +64,8 @@ pub mod summary;
 mod syntax;
 pub mod types;
 
-pub use codec::{Decoded, Decoder, FrameWriter, decode, decode_next};
-pub use connection::{Connection, Event, Received, Violation};
+pub use codec::{DecodeOutcome, Decoder, FrameWriter, decode, decode_next};
+pub use connection::{Connection, Event, ReceiveOutcome, Violation};
 pub use error::{DecodeError, EncodeError};
 pub use frame::{Frame, Header, Headers};
 pub use limits::{ConnectionLimits, ConnectionOptions, ConnectionSettings, DecodeLimits};

@@ -36,7 +36,7 @@ const VALUES_BYTES_MAX: usize = 500;
 
 /// One frame or heart-beat in words, which `Display` writes. The words are for people, and may change.
 #[derive(Clone, Copy, Default)]
-pub struct Summary<'a> {
+pub struct FrameSummary<'a> {
     /// `None`: a heart-beat.
     command: Option<Command>,
     header_lines: &'a [u8],
@@ -45,15 +45,16 @@ pub struct Summary<'a> {
     shows_error_message: bool,
 }
 
-impl<'a> Summary<'a> {
+impl<'a> FrameSummary<'a> {
     /// Summarises the frames in `input`, up to the first whose command is unknown or whose headers do not
     /// end. An input of nothing but line ends is one heart-beat.
-    pub fn all(mut input: &'a [u8]) -> impl Iterator<Item = Summary<'a>> {
+    pub fn all(mut input: &'a [u8]) -> impl Iterator<Item = FrameSummary<'a>> {
         let is_heart_beat = !input.is_empty() && input.iter().all(|byte| b"\r\n".contains(byte));
-        let heart_beat = is_heart_beat.then_some(Summary { frame_bytes: input.len(), ..Summary::default() });
+        let heart_beat =
+            is_heart_beat.then_some(FrameSummary { frame_bytes: input.len(), ..FrameSummary::default() });
         let frames = core::iter::from_fn(move || {
             let start = input.iter().position(|byte| !b"\r\n\0".contains(byte))?;
-            let summary = Summary::of(&input[start..])?;
+            let summary = FrameSummary::of(&input[start..])?;
             input = input[start..].get(summary.frame_bytes..).unwrap_or_default();
             Some(summary)
         });
@@ -62,11 +63,11 @@ impl<'a> Summary<'a> {
 
     /// Also shows the `message` of an ERROR. Only for one's own frames: a peer may quote a password there.
     #[must_use]
-    pub fn with_error_message(self) -> Summary<'a> {
-        Summary { shows_error_message: self.command == Some(Command::Error), ..self }
+    pub fn with_error_message(self) -> FrameSummary<'a> {
+        FrameSummary { shows_error_message: self.command == Some(Command::Error), ..self }
     }
 
-    fn of(frame: &'a [u8]) -> Option<Summary<'a>> {
+    fn of(frame: &'a [u8]) -> Option<FrameSummary<'a>> {
         let mut rest = frame;
         let command = Command::parse(take_line(&mut rest)?)?;
         let headers_at = frame.len() - rest.len();
@@ -77,7 +78,7 @@ impl<'a> Summary<'a> {
         let length = length.and_then(|digits| str::from_utf8(digits).ok()?.trim().parse::<usize>().ok());
         let body_bytes = length.or_else(|| memchr(0, rest)).unwrap_or(rest.len());
         let frame_bytes = body_bytes.saturating_add(body_at + 1);
-        Some(Summary {
+        Some(FrameSummary {
             command: Some(command),
             header_lines,
             body_bytes,
@@ -87,7 +88,7 @@ impl<'a> Summary<'a> {
     }
 }
 
-impl fmt::Display for Summary<'_> {
+impl fmt::Display for FrameSummary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.command.map_or("heart-beat", Command::as_str))?;
         let mut room = VALUES_BYTES_MAX;
@@ -104,7 +105,7 @@ impl fmt::Display for Summary<'_> {
     }
 }
 
-impl fmt::Debug for Summary<'_> {
+impl fmt::Debug for FrameSummary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
@@ -146,7 +147,7 @@ mod tests {
     use super::*;
 
     fn lines(input: &str) -> Vec<String> {
-        Summary::all(input.as_bytes()).map(|summary| summary.to_string()).collect()
+        FrameSummary::all(input.as_bytes()).map(|summary| summary.to_string()).collect()
     }
 
     #[test]

@@ -9,7 +9,7 @@ use memchr::memchr;
 
 /// The rules for one frame's headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Syntax {
+pub(crate) enum HeaderSyntax {
     /// CONNECT, STOMP and CONNECTED since STOMP 1.1: no escapes, nothing trimmed.
     Plain,
     /// STOMP 1.0: no escapes, spaces around names and values do not count.
@@ -22,31 +22,31 @@ pub(crate) enum Syntax {
 
 /// Which side of the colon a text stands on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum HeaderPart {
     Name,
     Value,
 }
 
-impl Syntax {
+impl HeaderSyntax {
     /// How to read a frame's headers.
-    pub(crate) const fn for_reading(version: Version, command: Command) -> Syntax {
+    pub(crate) const fn for_reading(version: Version, command: Command) -> HeaderSyntax {
         match version {
-            Version::V10 => Syntax::V10,
-            _ if command.is_plain() => Syntax::Plain,
-            Version::V11 => Syntax::V11,
-            Version::V12 => Syntax::V12,
+            Version::V10 => HeaderSyntax::V10,
+            _ if command.is_plain() => HeaderSyntax::Plain,
+            Version::V11 => HeaderSyntax::V11,
+            Version::V12 => HeaderSyntax::V12,
         }
     }
 
     /// How to write a frame's headers.
-    pub(crate) const fn for_writing(version: Version, command: Command) -> Syntax {
-        if command.is_plain() { Syntax::Plain } else { Syntax::for_reading(version, command) }
+    pub(crate) const fn for_writing(version: Version, command: Command) -> HeaderSyntax {
+        if command.is_plain() { HeaderSyntax::Plain } else { HeaderSyntax::for_reading(version, command) }
     }
 
     /// A line without the carriage return that belongs to its end.
     pub(crate) fn strip(self, line: &str) -> &str {
         match self {
-            Syntax::V11 => line,
+            HeaderSyntax::V11 => line,
             _ => line.strip_suffix('\r').unwrap_or(line),
         }
     }
@@ -54,24 +54,24 @@ impl Syntax {
     /// Checks a line, without its line feed, that is not blank.
     pub(crate) fn check_line(self, line: &[u8]) -> Result<(), Malformed> {
         let line = match self {
-            Syntax::V11 => line,
+            HeaderSyntax::V11 => line,
             _ => line.strip_suffix(b"\r").unwrap_or(line),
         };
         let colon = memchr(b':', line).ok_or(Malformed::NoColon)?;
         let name = line[..colon].trim_ascii();
         // Reject a name of only spaces in STOMP 1.0, which trims names, and in CONNECT, which may be 1.0.
-        let trimmed_away = name.is_empty() && matches!(self, Syntax::V10 | Syntax::Plain);
+        let trimmed_away = name.is_empty() && matches!(self, HeaderSyntax::V10 | HeaderSyntax::Plain);
         if colon == 0 || trimmed_away {
             return Err(Malformed::EmptyName);
         }
-        if self != Syntax::V11 && memchr(b'\r', line).is_some() {
+        if self != HeaderSyntax::V11 && memchr(b'\r', line).is_some() {
             return Err(Malformed::CarriageReturn);
         }
         self.check_escapes(line)
     }
 
     fn check_escapes(self, mut text: &[u8]) -> Result<(), Malformed> {
-        if matches!(self, Syntax::Plain | Syntax::V10) {
+        if matches!(self, HeaderSyntax::Plain | HeaderSyntax::V10) {
             return Ok(());
         }
         while let Some(at) = memchr(b'\\', text) {
@@ -87,7 +87,7 @@ impl Syntax {
             b'n' => Some('\n'),
             b'c' => Some(':'),
             b'\\' => Some('\\'),
-            b'r' if self == Syntax::V12 => Some('\r'),
+            b'r' if self == HeaderSyntax::V12 => Some('\r'),
             _ => None,
         }
     }
@@ -96,14 +96,14 @@ impl Syntax {
     pub(crate) fn split(self, line: &str) -> (&str, &str) {
         let (name, value) = line.split_once(':').unwrap_or((line, ""));
         match self {
-            Syntax::V10 => (trim(name), trim(value)),
+            HeaderSyntax::V10 => (trim(name), trim(value)),
             _ => (name, value),
         }
     }
 
     /// What a checked name or value means. Decodes in one pass: `\\c` is a backslash and a `c`.
     pub(crate) fn unescape<'t>(self, text: &'t str) -> Cow<'t, str> {
-        if matches!(self, Syntax::Plain | Syntax::V10) || !text.contains('\\') {
+        if matches!(self, HeaderSyntax::Plain | HeaderSyntax::V10) || !text.contains('\\') {
             return Cow::Borrowed(text);
         }
         let mut decoded = String::with_capacity(text.len());
@@ -122,13 +122,13 @@ impl Syntax {
     ///
     /// STOMP 1.0 cannot carry ends of lines, nor colons in names. There they become what later versions would
     /// write, so that a value never turns into a header.
-    pub(crate) fn write(self, out: &mut Vec<u8>, text: &str, part: Part) -> Result<(), EncodeError> {
+    pub(crate) fn write(self, out: &mut Vec<u8>, text: &str, part: HeaderPart) -> Result<(), EncodeError> {
         let mut rest = text.as_bytes();
         while let Some(at) = rest.iter().position(|&byte| self.is_special(byte, part)) {
             out.extend_from_slice(&rest[..at]);
             let escape: &[u8] = match rest[at] {
                 0 => return Err(EncodeError::NulInHeader),
-                _ if self == Syntax::Plain => return Err(EncodeError::Unescapable),
+                _ if self == HeaderSyntax::Plain => return Err(EncodeError::Unescapable),
                 b'\n' => b"\\n",
                 b'\r' => b"\\r",
                 b':' => b"\\c",
@@ -141,12 +141,12 @@ impl Syntax {
         Ok(())
     }
 
-    fn is_special(self, byte: u8, part: Part) -> bool {
+    fn is_special(self, byte: u8, part: HeaderPart) -> bool {
         match byte {
             0 | b'\n' => true,
-            b'\r' => self != Syntax::V11,
-            b':' => part == Part::Name || matches!(self, Syntax::V11 | Syntax::V12),
-            b'\\' => matches!(self, Syntax::V11 | Syntax::V12),
+            b'\r' => self != HeaderSyntax::V11,
+            b':' => part == HeaderPart::Name || matches!(self, HeaderSyntax::V11 | HeaderSyntax::V12),
+            b'\\' => matches!(self, HeaderSyntax::V11 | HeaderSyntax::V12),
             _ => false,
         }
     }
@@ -161,9 +161,9 @@ pub(crate) fn trim(text: &str) -> &str {
 mod tests {
     use super::*;
 
-    const ESCAPING: [Syntax; 2] = [Syntax::V11, Syntax::V12];
+    const ESCAPING: [HeaderSyntax; 2] = [HeaderSyntax::V11, HeaderSyntax::V12];
 
-    fn written(syntax: Syntax, text: &str, part: Part) -> Result<String, EncodeError> {
+    fn written(syntax: HeaderSyntax, text: &str, part: HeaderPart) -> Result<String, EncodeError> {
         let mut out = Vec::new();
         syntax.write(&mut out, text, part)?;
         Ok(String::from_utf8(out).unwrap())
@@ -174,17 +174,17 @@ mod tests {
         for syntax in ESCAPING {
             for (wire, meaning) in [(r"a\\c", r"a\c"), (r"\\n", r"\n"), (r"\\\c", r"\:"), (r"a\cb", "a:b")] {
                 assert_eq!(syntax.unescape(wire), meaning);
-                assert_eq!(written(syntax, meaning, Part::Value).as_deref(), Ok(wire));
+                assert_eq!(written(syntax, meaning, HeaderPart::Value).as_deref(), Ok(wire));
             }
         }
     }
 
     #[test]
     fn a_text_without_escapes_is_borrowed() {
-        for syntax in [Syntax::Plain, Syntax::V10, Syntax::V11, Syntax::V12] {
+        for syntax in [HeaderSyntax::Plain, HeaderSyntax::V10, HeaderSyntax::V11, HeaderSyntax::V12] {
             assert!(matches!(syntax.unescape("plain"), Cow::Borrowed("plain")));
         }
-        assert!(matches!(Syntax::V10.unescape(r"C:\new"), Cow::Borrowed(r"C:\new")));
+        assert!(matches!(HeaderSyntax::V10.unescape(r"C:\new"), Cow::Borrowed(r"C:\new")));
     }
 
     #[test]
@@ -196,38 +196,44 @@ mod tests {
                     assert_eq!(syntax.check_line(line.as_bytes()), Err(Malformed::Escape), "{line}");
                 }
             }
-            assert_eq!(Syntax::V10.check_line(alloc::format!("x:{undefined}").as_bytes()), Ok(()));
+            assert_eq!(HeaderSyntax::V10.check_line(alloc::format!("x:{undefined}").as_bytes()), Ok(()));
         }
-        assert_eq!(Syntax::V11.check_line(br"x:\r"), Err(Malformed::Escape));
-        assert_eq!(Syntax::V12.check_line(br"x:\r"), Ok(()));
+        assert_eq!(HeaderSyntax::V11.check_line(br"x:\r"), Err(Malformed::Escape));
+        assert_eq!(HeaderSyntax::V12.check_line(br"x:\r"), Ok(()));
     }
 
     #[test]
     fn what_stomp_1_0_cannot_carry_never_becomes_a_header() {
-        assert_eq!(written(Syntax::V10, "a\ninjected:1", Part::Value).as_deref(), Ok(r"a\ninjected:1"));
-        assert_eq!(written(Syntax::V10, "a\rb", Part::Value).as_deref(), Ok(r"a\rb"));
-        assert_eq!(written(Syntax::V10, "a:b", Part::Name).as_deref(), Ok(r"a\cb"));
-        assert_eq!(written(Syntax::V10, r"C:\temp\new", Part::Value).as_deref(), Ok(r"C:\temp\new"));
+        assert_eq!(
+            written(HeaderSyntax::V10, "a\ninjected:1", HeaderPart::Value).as_deref(),
+            Ok(r"a\ninjected:1")
+        );
+        assert_eq!(written(HeaderSyntax::V10, "a\rb", HeaderPart::Value).as_deref(), Ok(r"a\rb"));
+        assert_eq!(written(HeaderSyntax::V10, "a:b", HeaderPart::Name).as_deref(), Ok(r"a\cb"));
+        assert_eq!(
+            written(HeaderSyntax::V10, r"C:\temp\new", HeaderPart::Value).as_deref(),
+            Ok(r"C:\temp\new")
+        );
     }
 
     #[test]
     fn a_carriage_return_is_an_ordinary_character_in_stomp_1_1() {
-        assert_eq!(written(Syntax::V11, "a\rb", Part::Value).as_deref(), Ok("a\rb"));
-        assert_eq!(written(Syntax::V12, "a\rb", Part::Value).as_deref(), Ok(r"a\rb"));
+        assert_eq!(written(HeaderSyntax::V11, "a\rb", HeaderPart::Value).as_deref(), Ok("a\rb"));
+        assert_eq!(written(HeaderSyntax::V12, "a\rb", HeaderPart::Value).as_deref(), Ok(r"a\rb"));
     }
 
     #[test]
     fn connect_writes_what_it_can_and_refuses_the_rest() {
-        assert_eq!(written(Syntax::Plain, r"a\cb:c", Part::Value).as_deref(), Ok(r"a\cb:c"));
-        assert_eq!(written(Syntax::Plain, "a\nb", Part::Value), Err(EncodeError::Unescapable));
-        assert_eq!(written(Syntax::Plain, "a\r", Part::Value), Err(EncodeError::Unescapable));
-        assert_eq!(written(Syntax::Plain, "a:b", Part::Name), Err(EncodeError::Unescapable));
+        assert_eq!(written(HeaderSyntax::Plain, r"a\cb:c", HeaderPart::Value).as_deref(), Ok(r"a\cb:c"));
+        assert_eq!(written(HeaderSyntax::Plain, "a\nb", HeaderPart::Value), Err(EncodeError::Unescapable));
+        assert_eq!(written(HeaderSyntax::Plain, "a\r", HeaderPart::Value), Err(EncodeError::Unescapable));
+        assert_eq!(written(HeaderSyntax::Plain, "a:b", HeaderPart::Name), Err(EncodeError::Unescapable));
     }
 
     #[test]
     fn nul_fits_into_no_header() {
-        for syntax in [Syntax::Plain, Syntax::V10, Syntax::V11, Syntax::V12] {
-            assert_eq!(written(syntax, "a\0", Part::Value), Err(EncodeError::NulInHeader));
+        for syntax in [HeaderSyntax::Plain, HeaderSyntax::V10, HeaderSyntax::V11, HeaderSyntax::V12] {
+            assert_eq!(written(syntax, "a\0", HeaderPart::Value), Err(EncodeError::NulInHeader));
         }
     }
 }

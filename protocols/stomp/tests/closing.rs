@@ -2,8 +2,8 @@
 
 use crate::support::{C2, Peer, after};
 use tidegate_stomp::Version::V12;
-use tidegate_stomp::connection::Failure;
-use tidegate_stomp::{Command, Received, Version, Violation};
+use tidegate_stomp::connection::ErrorText;
+use tidegate_stomp::{Command, ReceiveOutcome, Version, Violation};
 
 fn send(receipt: &str) -> String {
     format!("SEND\ndestination:/queue/a\nreceipt:{receipt}\n\n{receipt}\0")
@@ -33,7 +33,7 @@ fn an_error_has_the_receipt_of_the_frame_at_fault_and_ends_the_conversation() {
         assert_eq!(error.get("receipt-id"), Some("z"));
         assert_eq!(error.get("content-length").unwrap().parse(), Ok(error.body.len()));
         assert!(!error.body.is_empty());
-        assert_eq!(peer.connection.receive(C2, 0), Ok(Received::Over));
+        assert_eq!(peer.connection.receive(C2, 0), Ok(ReceiveOutcome::Over));
     }
 }
 
@@ -123,7 +123,7 @@ fn disconnect_waits_for_receipts_of_earlier_frames_for_a_while() {
 fn a_frame_that_cannot_be_processed_ends_the_conversation_at_its_receipt() {
     let mut peer = owing(&["a", "b", "c"]);
     pay(&mut peer, 2);
-    let failure = Failure { message: "queue is full", detail: "orders holds 1000 messages" };
+    let failure = ErrorText { message: "queue is full", detail: "orders holds 1000 messages" };
     let tag = peer.due[1];
     peer.connection.fail(&mut peer.out, Some(tag), &failure, 0);
     assert!(peer.out.is_empty());
@@ -141,7 +141,7 @@ fn a_failure_behind_disconnect_takes_the_place_of_its_receipt() {
     let mut peer = owing(&["a"]);
     peer.feed(b"DISCONNECT\nreceipt:d\n\n\0");
     let tag = peer.due[0];
-    let failure = Failure { message: "disk full", detail: "" };
+    let failure = ErrorText { message: "disk full", detail: "" };
     peer.connection.fail(&mut peer.out, Some(tag), &failure, 0);
     assert_eq!(peer.error().get("receipt-id"), Some("a"));
 }
@@ -149,7 +149,7 @@ fn a_failure_behind_disconnect_takes_the_place_of_its_receipt() {
 #[test]
 fn there_is_one_error_whatever_goes_wrong_behind_it() {
     let mut peer = after(V12, b"BOGUS\n\n\0");
-    let failure = Failure { message: "late", detail: "" };
+    let failure = ErrorText { message: "late", detail: "" };
     peer.connection.fail(&mut peer.out, None, &failure, 0);
     peer.connection.reject(&mut peer.out, &Violation::Timeout, 0);
     peer.error();
@@ -159,7 +159,7 @@ fn there_is_one_error_whatever_goes_wrong_behind_it() {
 fn any_text_of_the_server_becomes_an_error() {
     for (message, expected) in [("a\nb:c", "a\nb:c"), ("", "error"), ("a\0b", "error")] {
         let mut peer = Peer::open(V12);
-        peer.connection.fail(&mut peer.out, None, &Failure { message, detail: "d" }, 0);
+        peer.connection.fail(&mut peer.out, None, &ErrorText { message, detail: "d" }, 0);
         assert_eq!(peer.error().get("message"), Some(expected));
     }
 }

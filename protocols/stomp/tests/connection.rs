@@ -3,9 +3,9 @@
 
 use crate::support::{Peer, SESSION, Written, after, refused};
 use tidegate_stomp::Version::{V10, V11, V12};
-use tidegate_stomp::connection::{ConnectionLimit, Delivery, SendError};
+use tidegate_stomp::connection::{Delivery, ExceededLimit, SendError};
 use tidegate_stomp::{
-    AckMode, Command, ConnectionLimits, ConnectionOptions, Event, Received, Version, Violation,
+    AckMode, Command, ConnectionLimits, ConnectionOptions, Event, ReceiveOutcome, Version, Violation,
 };
 
 const SINCE_11: [Version; 2] = [V11, V12];
@@ -197,12 +197,13 @@ fn nothing_is_delivered_to_a_subscription_that_has_ended() {
     // A114
     let mut peer = Peer::open(V12);
     let input = b"SUBSCRIBE\nid:s\ndestination:/queue/a\n\n\0";
-    let Ok(Received::Event { event: Event::Subscribe(it), .. }) = peer.connection.receive(input, 0) else {
+    let Ok(ReceiveOutcome::Event { event: Event::Subscribe(it), .. }) = peer.connection.receive(input, 0)
+    else {
         panic!("no subscription");
     };
     assert_eq!(peer.connection.ack_mode(it.subscription), Some(AckMode::Auto));
     let ended = peer.connection.receive(b"UNSUBSCRIBE\nid:s\n\n\0", 0).unwrap();
-    assert!(matches!(ended, Received::Event { event: Event::Unsubscribe { subscription, .. }, .. }
+    assert!(matches!(ended, ReceiveOutcome::Event { event: Event::Unsubscribe { subscription, .. }, .. }
         if subscription == it.subscription));
     let delivery = Delivery { subscription: it.subscription, destination: "/queue/a", tag: 1 };
     let sent = peer.connection.message(&mut peer.out, &delivery, [("x", "y")], b"");
@@ -419,7 +420,7 @@ fn a_full_window_holds_messages_back() {
     let limits = ConnectionLimits { deliveries_max: 1, ..ConnectionLimits::default() };
     let mut peer = Peer::open_with(V12, limits);
     let input = subscribe("s", "client");
-    let Ok(Received::Event { event: Event::Subscribe(it), .. }) =
+    let Ok(ReceiveOutcome::Event { event: Event::Subscribe(it), .. }) =
         peer.connection.receive(input.as_bytes(), 0)
     else {
         panic!("no subscription");
@@ -440,7 +441,7 @@ fn the_body_of_a_message_may_be_left_to_the_caller() {
     whole.feed(put("body").as_bytes());
     let mut peer = Peer::open(V12);
     let input = subscribe("s", "client");
-    let Ok(Received::Event { event: Event::Subscribe(it), .. }) =
+    let Ok(ReceiveOutcome::Event { event: Event::Subscribe(it), .. }) =
         peer.connection.receive(input.as_bytes(), 0)
     else {
         panic!("no subscription");
@@ -538,6 +539,6 @@ fn a_trailing_line_feed_is_written_or_not_as_the_server_wants() {
 
 #[test]
 fn limits_of_a_connection_are_named_to_the_client() {
-    let text = Violation::from(ConnectionLimit::Transactions { max: 16 }).to_string();
+    let text = Violation::from(ExceededLimit::Transactions { max: 16 }).to_string();
     assert_eq!(text, "limit exceeded, more than 16 open transactions");
 }

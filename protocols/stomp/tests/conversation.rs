@@ -3,7 +3,7 @@
 
 use crate::support::Peer;
 use tidegate_stomp::client::{Client, Login};
-use tidegate_stomp::{AckMode, Command, DecodeLimits, Decoded, HeartBeat, Version};
+use tidegate_stomp::{AckMode, Command, DecodeLimits, DecodeOutcome, HeartBeat, Version};
 
 /// A client and what it has got, acknowledged at once.
 struct Talk {
@@ -48,9 +48,9 @@ impl Talk {
 
     fn take(&mut self, input: &[u8]) -> Option<usize> {
         match self.client.receive(input).unwrap() {
-            Decoded::Incomplete { .. } => None,
-            Decoded::Gap { consumed } => Some(consumed),
-            Decoded::Frame { frame, consumed } => {
+            DecodeOutcome::Incomplete { .. } => None,
+            DecodeOutcome::Gap { consumed } => Some(consumed),
+            DecodeOutcome::Frame { frame, consumed } => {
                 match frame.command {
                     Command::Message => {
                         self.bodies.push(frame.body.to_vec());

@@ -4,7 +4,9 @@
 use crate::support::{C1, C2, Peer, after, refused};
 use tidegate_stomp::Version::{V10, V11, V12};
 use tidegate_stomp::error::Malformed;
-use tidegate_stomp::{DecodeError, DecodeLimits, Decoded, Decoder, Frame, Version, decode, decode_next};
+use tidegate_stomp::{
+    DecodeError, DecodeLimits, DecodeOutcome, Decoder, Frame, Version, decode, decode_next,
+};
 
 const SINCE_11: [Version; 2] = [V11, V12];
 
@@ -70,10 +72,10 @@ fn ends_of_lines_and_stray_nuls_between_frames_do_not_matter() {
 fn gaps_are_consumed_before_the_next_frame_is_complete() {
     let limits = DecodeLimits::default();
     for (input, consumed) in [(&b"\n"[..], 1), (b"\n\r\n\0", 4), (b"\n\nSEN", 2), (b"\n\r", 1)] {
-        assert_eq!(decode_next(V12, input, &limits), Ok(Decoded::Gap { consumed }));
+        assert_eq!(decode_next(V12, input, &limits), Ok(DecodeOutcome::Gap { consumed }));
     }
-    assert_eq!(decode_next(V12, b"", &limits), Ok(Decoded::Incomplete { needed: 1 }));
-    assert_eq!(decode_next(V12, b"\r", &limits), Ok(Decoded::Incomplete { needed: 2 }));
+    assert_eq!(decode_next(V12, b"", &limits), Ok(DecodeOutcome::Incomplete { needed: 1 }));
+    assert_eq!(decode_next(V12, b"\r", &limits), Ok(DecodeOutcome::Incomplete { needed: 2 }));
 }
 
 #[test]
@@ -328,11 +330,11 @@ fn every_prefix_of_a_frame_is_incomplete_and_never_asks_for_too_much() {
         for len in 0..frame.len() {
             let fresh = decode_next(V12, &frame[..len], &limits).unwrap();
             assert_eq!(decoder.decode(V12, &frame[..len], &limits), Ok(fresh));
-            let Decoded::Incomplete { needed } = fresh else { panic!("{fresh:?}") };
+            let DecodeOutcome::Incomplete { needed } = fresh else { panic!("{fresh:?}") };
             assert!(len < needed && needed <= frame.len());
         }
         let whole = decoder.decode(V12, frame, &limits).unwrap();
-        assert!(matches!(whole, Decoded::Frame { consumed, .. } if consumed == frame.len()));
+        assert!(matches!(whole, DecodeOutcome::Frame { consumed, .. } if consumed == frame.len()));
     }
 }
 
@@ -340,7 +342,7 @@ fn every_prefix_of_a_frame_is_incomplete_and_never_asks_for_too_much() {
 fn the_whole_size_is_known_once_a_length_is() {
     let head = b"SEND\ndestination:a\ncontent-length:5000\n\n";
     let decoded = decode_next(V12, head, &DecodeLimits::default());
-    assert_eq!(decoded, Ok(Decoded::Incomplete { needed: head.len() + 5001 }));
+    assert_eq!(decoded, Ok(DecodeOutcome::Incomplete { needed: head.len() + 5001 }));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::support::{Peer, after, refused};
 use tidegate_stomp::Version::{V10, V11, V12};
 use tidegate_stomp::connection::Delivery;
 use tidegate_stomp::error::Malformed;
-use tidegate_stomp::{Command, DecodeLimits, Event, Received, Version, decode};
+use tidegate_stomp::{Command, DecodeLimits, Event, ReceiveOutcome, Version, decode};
 
 const SINCE_11: [Version; 2] = [V11, V12];
 
@@ -28,7 +28,8 @@ impl Receiver {
     fn new(version: Version) -> Receiver {
         let mut peer = Peer::open(version);
         let subscribe = b"SUBSCRIBE\nid:s\ndestination:/queue/a\n\n\0";
-        let Ok(Received::Event { event: Event::Subscribe(it), .. }) = peer.connection.receive(subscribe, 0)
+        let Ok(ReceiveOutcome::Event { event: Event::Subscribe(it), .. }) =
+            peer.connection.receive(subscribe, 0)
         else {
             panic!("no subscription");
         };

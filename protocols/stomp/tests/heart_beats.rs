@@ -1,7 +1,7 @@
 //! Heart-beats of both sides. Numbers in comments are rows of the list of what a STOMP server must do.
 
 use crate::support::Peer;
-use tidegate_stomp::{ConnectionLimits, ConnectionOptions, HeartBeat, Received, Violation};
+use tidegate_stomp::{ConnectionLimits, ConnectionOptions, HeartBeat, ReceiveOutcome, Violation};
 
 /// A server that wants `server` from a client that wants `client`, both as the `heart-beat` header has it.
 fn agreed(server: (u32, u32), client: &str) -> Peer {
@@ -167,7 +167,7 @@ fn a_client_that_waits_for_receipts_is_not_supervised() {
     assert!(peer.pay(tag));
     peer.feed(b"");
     assert_eq!((peer.taken.len(), peer.connection.deadline()), (2, Some(52_000)));
-    assert_eq!(peer.connection.receive(b"", 50_000), Ok(Received::Incomplete { needed: 1 }));
+    assert_eq!(peer.connection.receive(b"", 50_000), Ok(ReceiveOutcome::Incomplete { needed: 1 }));
 }
 
 #[test]

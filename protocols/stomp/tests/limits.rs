@@ -3,10 +3,10 @@
 
 use crate::support::{C2, Peer, after, refused};
 use tidegate_stomp::Version::{V11, V12};
-use tidegate_stomp::connection::ConnectionLimit;
+use tidegate_stomp::connection::ExceededLimit;
 use tidegate_stomp::error::LimitExceeded;
 use tidegate_stomp::{
-    ConnectionLimits, DecodeError, DecodeLimits, Decoded, Decoder, Version, Violation, decode_next,
+    ConnectionLimits, DecodeError, DecodeLimits, DecodeOutcome, Decoder, Version, Violation, decode_next,
 };
 
 const LIMITS: DecodeLimits = DecodeLimits {
@@ -30,7 +30,7 @@ fn refused_after(head: &str, filler: &str) -> (usize, LimitExceeded) {
     let mut decoder = Decoder::new();
     loop {
         match decoder.decode(V12, &input, &LIMITS) {
-            Ok(Decoded::Incomplete { needed }) => {
+            Ok(DecodeOutcome::Incomplete { needed }) => {
                 assert!(needed as u64 <= LIMITS.frame_bytes_max());
                 input.extend_from_slice(filler.as_bytes());
             }
@@ -105,7 +105,7 @@ fn all_headers_together_are_limited() {
 fn a_body_without_an_end_is_refused_at_the_limit() {
     // A068
     assert_eq!(refused_after("SEND\n\n", "a"), (11, LimitExceeded::BodyBytes { max: 10 }));
-    assert!(matches!(decode_next(V12, b"SEND\n\n0123456789\0", &LIMITS), Ok(Decoded::Frame { .. })));
+    assert!(matches!(decode_next(V12, b"SEND\n\n0123456789\0", &LIMITS), Ok(DecodeOutcome::Frame { .. })));
     let (bytes, limit) = refused_after("ACK\n\n", "\n");
     assert_eq!((bytes, limit), (65, LimitExceeded::Filler { max: 64 }));
 }
@@ -141,7 +141,7 @@ fn subscriptions_are_limited_ended_ones_with_unacknowledged_messages_included() 
     peer.feed(subscribe("b").as_bytes());
     assert_eq!((peer.violation, peer.connection.subscriptions()), (None, 2));
     peer.feed(subscribe("c").as_bytes());
-    assert_eq!(peer.violation, Some(ConnectionLimit::Subscriptions { max: 2 }.into()));
+    assert_eq!(peer.violation, Some(ExceededLimit::Subscriptions { max: 2 }.into()));
 }
 
 #[test]
@@ -152,13 +152,13 @@ fn transactions_and_their_actions_are_limited() {
     let mut peer = after(V12, sixteen.as_bytes());
     assert_eq!((peer.violation, peer.connection.transactions()), (None, 16));
     peer.feed(begin(16).as_bytes());
-    assert_eq!(peer.violation, Some(ConnectionLimit::Transactions { max: 16 }.into()));
+    assert_eq!(peer.violation, Some(ExceededLimit::Transactions { max: 16 }.into()));
 
     let action = "SEND\ndestination:/queue/a\ntransaction:0\n\nx\0";
     let mut peer = after(V11, (begin(0) + &action.repeat(1024)).as_bytes());
     assert_eq!(peer.violation, None);
     peer.feed(action.as_bytes());
-    assert_eq!(peer.violation, Some(ConnectionLimit::Actions { max: 1024 }.into()));
+    assert_eq!(peer.violation, Some(ExceededLimit::Actions { max: 1024 }.into()));
     assert_eq!(peer.stored(), []);
 }
 
@@ -171,7 +171,7 @@ fn identifiers_are_limited_together() {
     peer.feed(b"UNSUBSCRIBE\nid:12345\n\n\0SUBSCRIBE\nid:1234\ndestination:a\n\n\0");
     assert_eq!(peer.violation, None);
     peer.feed(b"SUBSCRIBE\nid:ab\ndestination:a\n\n\0");
-    assert_eq!(peer.violation, Some(Violation::LimitExceeded(ConnectionLimit::IdentifierBytes { max: 10 })));
+    assert_eq!(peer.violation, Some(Violation::LimitExceeded(ExceededLimit::IdentifierBytes { max: 10 })));
 }
 
 #[test]

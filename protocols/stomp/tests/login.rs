@@ -2,10 +2,10 @@
 //! of what a STOMP server must do.
 
 use crate::support::{C0, C1, C2, Peer, written};
-use tidegate_stomp::connection::{Acceptance, Failure, SendError};
+use tidegate_stomp::connection::{Acceptance, ErrorText, SendError};
 use tidegate_stomp::error::Malformed;
 use tidegate_stomp::{
-    Command, Connection, ConnectionLimits, ConnectionOptions, DecodeError, Event, HeartBeat, Received,
+    Command, Connection, ConnectionLimits, ConnectionOptions, DecodeError, Event, HeartBeat, ReceiveOutcome,
     Version, Violation,
 };
 
@@ -22,7 +22,7 @@ fn connected(input: &[u8]) -> String {
 
 fn login<'a>(connection: &mut Connection, input: &'a [u8]) -> tidegate_stomp::connection::Connect<'a> {
     match connection.receive(input, 0) {
-        Ok(Received::Event { consumed, event: Event::Connect(connect) }) => {
+        Ok(ReceiveOutcome::Event { consumed, event: Event::Connect(connect) }) => {
             assert_eq!(consumed, input.len());
             connect
         }
@@ -120,11 +120,11 @@ fn a_refused_login_is_an_error_without_the_passcode() {
     let logged = format!("{event:?}");
     assert!(logged.contains("login") && !logged.contains("SECRET-77"), "{logged}");
     let mut out = vec![];
-    connection.fail(&mut out, None, &Failure { message: "not authorized", detail: "" }, 0);
+    connection.fail(&mut out, None, &ErrorText { message: "not authorized", detail: "" }, 0);
     assert!(connection.is_closed());
     assert_eq!(written(Version::V12, &out)[0].get("message"), Some("not authorized"));
     assert_eq!(connection.accept(&mut out, &Acceptance::default(), 0), Err(SendError::NotOpen));
-    assert_eq!(connection.receive(C2, 0), Ok(Received::Over));
+    assert_eq!(connection.receive(C2, 0), Ok(ReceiveOutcome::Over));
 }
 
 #[test]
@@ -163,10 +163,10 @@ fn frames_behind_connect_wait_for_its_answer() {
 
     let mut connection = fresh();
     login(&mut connection, C2);
-    assert_eq!(connection.receive(send, 0), Ok(Received::Blocked));
-    assert_eq!(connection.receive(b"", 0), Ok(Received::Incomplete { needed: 1 }));
+    assert_eq!(connection.receive(send, 0), Ok(ReceiveOutcome::Blocked));
+    assert_eq!(connection.receive(b"", 0), Ok(ReceiveOutcome::Incomplete { needed: 1 }));
     connection.accept(&mut vec![], &Acceptance::default(), 0).unwrap();
-    assert!(matches!(connection.receive(send, 0), Ok(Received::Event { event: Event::Send(_), .. })));
+    assert!(matches!(connection.receive(send, 0), Ok(ReceiveOutcome::Event { event: Event::Send(_), .. })));
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn a_login_has_to_be_done_in_time_although_bytes_keep_arriving() {
     let mut out = vec![];
     for (at, len) in (0..3).zip(1..) {
         let now = 500 + at * 1000;
-        assert_eq!(connection.receive(&C2[..len], now), Ok(Received::Incomplete { needed: len + 1 }));
+        assert_eq!(connection.receive(&C2[..len], now), Ok(ReceiveOutcome::Incomplete { needed: len + 1 }));
         assert_eq!(connection.deadline(), Some(3500));
         assert_eq!(connection.check_deadline(&mut out, now), Ok(()));
     }

@@ -2,7 +2,7 @@
 
 use crate::support::{Peer, SESSION, after};
 use tidegate_stomp::Version::{V10, V11, V12};
-use tidegate_stomp::{Event, Received, Version};
+use tidegate_stomp::{Event, ReceiveOutcome, Version};
 
 /// A client with one message under `ack:auto`, and one that it has to acknowledge.
 fn worker(version: Version) -> Peer {
@@ -45,7 +45,7 @@ fn a_needless_acknowledgement_is_no_ack_event_and_is_reported_once() {
     let mut connection = worker(V12).connection;
     let input = frame("ACK\nid:AUTO");
     let received = connection.receive(&input, 0);
-    assert_eq!(received, Ok(Received::Event { consumed: input.len(), event: Event::HeartBeat }));
+    assert_eq!(received, Ok(ReceiveOutcome::Event { consumed: input.len(), event: Event::HeartBeat }));
     assert!(connection.take_ignored_ack().is_some());
     assert_eq!(connection.take_ignored_ack(), None);
 }

@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use tidegate_stomp::{Command, DecodeLimits, Decoded, Decoder, FrameWriter, Version, decode};
+use tidegate_stomp::{Command, DecodeLimits, DecodeOutcome, Decoder, FrameWriter, Version, decode};
 
 fn version() -> impl Strategy<Value = Version> {
     select(&Version::ALL[..])
@@ -102,9 +102,9 @@ proptest! {
             rest = behind;
             loop {
                 let consumed = match decoder.decode(version, &input, &DecodeLimits::default()).unwrap() {
-                    Decoded::Incomplete { .. } => break,
-                    Decoded::Gap { consumed } => consumed,
-                    Decoded::Frame { frame, consumed } => {
+                    DecodeOutcome::Incomplete { .. } => break,
+                    DecodeOutcome::Gap { consumed } => consumed,
+                    DecodeOutcome::Frame { frame, consumed } => {
                         found.push(frame.body.to_vec());
                         consumed
                     }

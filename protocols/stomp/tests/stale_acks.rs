@@ -2,7 +2,7 @@
 
 use crate::support::{Peer, SESSION, after};
 use tidegate_stomp::Version::{V10, V11, V12};
-use tidegate_stomp::{Event, Received, Version, Violation};
+use tidegate_stomp::{Event, ReceiveOutcome, Version, Violation};
 
 /// A client with one message that it has to acknowledge, and an open transaction.
 fn worker(version: Version) -> Peer {
@@ -41,7 +41,7 @@ fn a_stale_acknowledgement_is_reported_and_settles_nothing() {
         let received = connection.receive(&input, 0);
         assert_eq!(
             received,
-            Ok(Received::Event { consumed: input.len(), event: Event::HeartBeat }),
+            Ok(ReceiveOutcome::Event { consumed: input.len(), event: Event::HeartBeat }),
             "{head}"
         );
         assert!(connection.take_ignored_ack().unwrap().is_stale, "{head}");

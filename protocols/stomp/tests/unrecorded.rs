@@ -3,7 +3,7 @@
 use crate::support::{Peer, SESSION};
 use tidegate_stomp::Version::{V11, V12};
 use tidegate_stomp::connection::{Delivery, UNRECORDED_TAG};
-use tidegate_stomp::{ConnectionLimits, Event, Received, Version, Violation};
+use tidegate_stomp::{ConnectionLimits, Event, ReceiveOutcome, Version, Violation};
 
 /// The tag of the recorded message.
 const RECORDED: u64 = 7;
@@ -13,7 +13,7 @@ fn subscriber(version: Version, mode: &str) -> (Peer, [String; 2]) {
     let mut peer =
         Peer::open_with(version, ConnectionLimits { deliveries_max: 1, ..ConnectionLimits::default() });
     let subscribe = format!("SUBSCRIBE\nid:s\ndestination:a\nack:{mode}\n\n\0");
-    let Ok(Received::Event { event: Event::Subscribe(subscribe), .. }) =
+    let Ok(ReceiveOutcome::Event { event: Event::Subscribe(subscribe), .. }) =
         peer.connection.receive(subscribe.as_bytes(), 0)
     else {
         panic!("SUBSCRIBE is taken");
@@ -33,7 +33,7 @@ fn subscriber(version: Version, mode: &str) -> (Peer, [String; 2]) {
 fn acknowledge(peer: &mut Peer, name: &str) -> Result<Vec<u64>, Violation> {
     let frame = format!("ACK\nid:{name}\nmessage-id:{name}\nsubscription:s\n\n\0");
     let received = peer.connection.receive(frame.as_bytes(), 0)?;
-    assert!(matches!(received, Received::Event { event: Event::Ack(_), .. }), "{received:?}");
+    assert!(matches!(received, ReceiveOutcome::Event { event: Event::Ack(_), .. }), "{received:?}");
     Ok(peer.connection.settled().to_vec())
 }
 

@@ -1,12 +1,12 @@
-//! Decides logins. What takes long is handed out as a [`Job`] for another thread to do: as many at a time as
+//! Decides logins. What takes long is handed out as a [`LoginJob`] for another thread to do: as many at a time as
 //! there are threads, and as fit into the memory for hashes.
 //!
-//! Extended authentication is decided in two steps that need no job: [`Gate::open_exchange`] and
-//! [`Gate::close_exchange`].
+//! Extended authentication is decided in two steps that need no job: [`LoginGate::open_exchange`] and
+//! [`LoginGate::close_exchange`].
 //!
-//! Call order: [`Gate::begin`] for each login; when it says [`Begin::Wait`], [`Gate::next_job`] hands out
-//! work whenever another job may be in progress, and [`Gate::finish`] takes its result and names whom it is
-//! for. [`Gate::forget`] when a waiting client disconnects.
+//! Call order: [`LoginGate::begin`] for each login; when it says [`BeginOutcome::Wait`], [`LoginGate::next_job`] hands out
+//! work whenever another job may be in progress, and [`LoginGate::finish`] takes its result and names whom it is
+//! for. [`LoginGate::forget`] when a waiting client disconnects.
 //!
 //! A password that was found right is remembered by a keyed hash, so that a thousand devices that come back
 //! at a time do not wait for a thousand slow hashes. Wrong passwords are bounded for each address. Only a
@@ -25,13 +25,13 @@ use hashbrown::HashMap;
 use ring::hmac;
 use tidegate_model::Mono;
 
-use crate::exchange::Exchanges;
-use crate::limiter::Limiter;
+use crate::exchange::OpenExchanges;
+use crate::limiter::FailedLoginLimiter;
 use crate::password::HashMemory;
 use crate::token::{TokenKeys, is_jwt};
 use crate::users::Users;
-use crate::{AddressKey, Denied, Identity, Login, Method};
-use queue::{LoginQueue, Source, Waiting};
+use crate::{AddressKey, AuthMethod, Identity, Login, LoginDenial};
+use queue::{LoginKey, LoginQueue, WaitingLogin};
 
 /// Logins that may wait for their turn.
 pub const WAITING_MAX: usize = 4096;
@@ -46,7 +46,7 @@ const ADDRESSES_PER_PASSWORD: usize = 4;
 
 /// What logins are checked against.
 #[derive(Clone, Debug, Default)]
-pub struct Policy {
+pub struct LoginPolicy {
     /// The users of the password file.
     pub users: Option<Arc<Users>>,
     /// The keys for tokens.
@@ -60,7 +60,7 @@ pub struct Policy {
     pub is_mosquitto_compatible: bool,
 }
 
-impl Policy {
+impl LoginPolicy {
     /// Whether the client claims to be somebody.
     fn has_credentials(&self, login: &Login) -> bool {
         let has_user = login.user.as_deref().is_some_and(|user| !user.is_empty());
@@ -77,31 +77,31 @@ impl Policy {
 }
 
 /// The result of a login: the client's identity, or why it is denied.
-pub type LoginResult = Result<Identity, Denied>;
+pub type LoginResult = Result<Identity, LoginDenial>;
 
-/// The result of [`Gate::begin`].
+/// The result of [`LoginGate::begin`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Begin {
+pub enum BeginOutcome {
     /// The login was decided at once.
     Done(LoginResult),
-    /// The login waits for a [`Job`] to check it.
+    /// The login waits for a [`LoginJob`] to check it.
     Wait,
 }
 
 /// A login to be checked on another thread.
 #[derive(Clone, Debug)]
-pub struct Job {
+pub struct LoginJob {
     id: u64,
     login: Login,
     cache_key: CacheKey,
-    policy: Policy,
+    policy: LoginPolicy,
     policy_version: u32,
 }
 
 /// A job's result.
 #[derive(Clone, Debug)]
-pub struct Done {
-    job: Job,
+pub struct LoginJobResult {
+    job: LoginJob,
     found: CheckOutcome,
 }
 
@@ -111,7 +111,7 @@ pub struct Done {
 enum CheckOutcome {
     Password,
     Token(Identity),
-    Denied(Denied),
+    Denied(LoginDenial),
 }
 
 /// A keyed hash of a user and a password.
@@ -119,13 +119,13 @@ pub(crate) type CacheKey = [u8; 32];
 
 /// A cache entry for a password that was verified.
 #[derive(Debug)]
-struct Verified {
+struct VerifiedPassword {
     user: Arc<str>,
     /// The addresses that have logged in with the password, newest first; see [`folded`].
     addresses: [u64; ADDRESSES_PER_PASSWORD],
 }
 
-impl Verified {
+impl VerifiedPassword {
     fn was_used_from(&self, address: AddressKey) -> bool {
         address.0.is_none() || self.addresses.contains(&folded(address))
     }
@@ -146,43 +146,44 @@ fn folded(address: AddressKey) -> u64 {
 
 /// Decides logins.
 #[derive(Debug)]
-pub struct Gate {
-    pub(crate) policy: Policy,
+pub struct LoginGate {
+    pub(crate) policy: LoginPolicy,
     /// Counts changes of the policy.
     policy_version: u32,
     pub(crate) key: hmac::Key,
-    verified: HashMap<CacheKey, Verified>,
+    verified: HashMap<CacheKey, VerifiedPassword>,
     /// The keys of `verified`, oldest first.
     order: VecDeque<CacheKey>,
-    pub(crate) limiter: Limiter,
+    pub(crate) limiter: FailedLoginLimiter,
     queue: LoginQueue,
-    pub(crate) exchanges: Exchanges,
+    pub(crate) exchanges: OpenExchanges,
     /// The number of threads that run jobs.
     threads: usize,
 }
 
-impl Gate {
+impl LoginGate {
     /// Creates a gate. `seed` keys the password cache and the nonces, and must be random and secret.
-    pub fn new(policy: Policy, seed: &[u8; 32]) -> Self {
+    pub fn new(policy: LoginPolicy, seed: &[u8; 32]) -> Self {
         Self {
-            limiter: Limiter::new(policy.failures_per_minute),
+            limiter: FailedLoginLimiter::new(policy.failures_per_minute),
             policy,
             policy_version: 0,
             key: hmac::Key::new(hmac::HMAC_SHA256, seed),
             verified: HashMap::new(),
             order: VecDeque::new(),
             queue: LoginQueue::default(),
-            exchanges: Exchanges::default(),
+            exchanges: OpenExchanges::default(),
             threads: 1,
         }
     }
 
     /// Replaces the policy. Cached passwords stay valid if their user's line is unchanged.
-    pub fn set_policy(&mut self, policy: Policy) {
-        let of =
-            |policy: &Policy, user: &str| policy.users.as_ref().and_then(|users| users.find(user).cloned());
+    pub fn set_policy(&mut self, policy: LoginPolicy) {
+        let of = |policy: &LoginPolicy, user: &str| {
+            policy.users.as_ref().and_then(|users| users.find(user).cloned())
+        };
         let old = &self.policy;
-        self.verified.retain(|_, Verified { user, .. }| of(old, user) == of(&policy, user));
+        self.verified.retain(|_, VerifiedPassword { user, .. }| of(old, user) == of(&policy, user));
         let verified = &self.verified;
         self.order.retain(|cache_key| verified.contains_key(cache_key));
         self.limiter.set_per_minute(policy.failures_per_minute);
@@ -203,53 +204,57 @@ impl Gate {
     }
 
     /// What clients are checked against.
-    pub fn policy(&self) -> &Policy {
+    pub fn policy(&self) -> &LoginPolicy {
         &self.policy
     }
 
     /// Starts the login of the client `id`. `kept_bytes` is the memory that its connection holds while the
     /// login waits.
-    pub fn begin(&mut self, id: u64, login: Login, kept_bytes: usize, now: Mono) -> Begin {
+    pub fn begin(&mut self, id: u64, login: Login, kept_bytes: usize, now: Mono) -> BeginOutcome {
         if let Some(user) = &login.certificate_user {
             let user = Some(Arc::clone(user));
-            return Begin::Done(Ok(Identity { user, method: Method::Certificate, ..Identity::default() }));
+            return BeginOutcome::Done(Ok(Identity {
+                user,
+                method: AuthMethod::Certificate,
+                ..Identity::default()
+            }));
         }
         let checks = self.policy.users.is_some() || self.policy.tokens.is_some();
         if !checks || !self.policy.has_credentials(&login) {
-            return Begin::Done(match login.anonymous_allowed {
+            return BeginOutcome::Done(match login.anonymous_allowed {
                 true => Ok(Identity::default()),
-                false => Err(Denied::Anonymous),
+                false => Err(LoginDenial::Anonymous),
             });
         }
         if self.policy.rejects_unchecked(&login) {
-            return Begin::Done(Err(Denied::Credentials));
+            return BeginOutcome::Done(Err(LoginDenial::Credentials));
         }
         let cache_key = self.cache_key(&login);
         if let Some(verified) =
             self.verified.get(&cache_key).filter(|known| known.was_used_from(login.address))
-            && !self.queue.contains(Source { address: login.address, cache_key })
+            && !self.queue.contains(LoginKey { address: login.address, cache_key })
         {
-            return Begin::Done(Ok(by_password(&verified.user)));
+            return BeginOutcome::Done(Ok(by_password(&verified.user)));
         }
         let bytes = login_bytes(&login) + kept_bytes;
         if !self.limiter.allows(login.address, now) {
-            return Begin::Done(Err(Denied::TooManyFailures));
+            return BeginOutcome::Done(Err(LoginDenial::TooManyFailures));
         }
         if self.limiter.is_repeated(login.address, cache_key) {
-            return Begin::Done(Err(Denied::Credentials));
+            return BeginOutcome::Done(Err(LoginDenial::Credentials));
         }
         if !self.has_room(bytes) {
-            return Begin::Done(Err(Denied::Busy));
+            return BeginOutcome::Done(Err(LoginDenial::Busy));
         }
-        self.queue.push_back(Waiting { id, login, cache_key, bytes });
-        Begin::Wait
+        self.queue.push_back(WaitingLogin { id, login, cache_key, bytes });
+        BeginOutcome::Wait
     }
 
     /// As [`begin`](Self::begin), for the web UI. There, the limit on failed logins applies even to a cached
     /// password.
-    pub fn begin_operator(&mut self, id: u64, login: Login, now: Mono) -> Begin {
+    pub fn begin_operator(&mut self, id: u64, login: Login, now: Mono) -> BeginOutcome {
         if !self.limiter.allows(login.address, now) {
-            return Begin::Done(Err(Denied::TooManyFailures));
+            return BeginOutcome::Done(Err(LoginDenial::TooManyFailures));
         }
         self.begin(id, login, 0, now)
     }
@@ -282,22 +287,22 @@ impl Gate {
 
     /// The next login to check, if one more job may run. Waiting logins that can now be decided without a job
     /// are appended to `ready`.
-    pub fn next_job(&mut self, ready: &mut Vec<(u64, LoginResult)>, now: Mono) -> Option<Job> {
+    pub fn next_job(&mut self, ready: &mut Vec<(u64, LoginResult)>, now: Mono) -> Option<LoginJob> {
         while self.may_start_job()
             && let Some(waiting) = self.queue.take_next()
         {
             let source = waiting.source();
-            let Waiting { id, login, cache_key, .. } = waiting;
+            let WaitingLogin { id, login, cache_key, .. } = waiting;
             if !self.limiter.allows(login.address, now) {
-                ready.push((id, Err(Denied::TooManyFailures)));
+                ready.push((id, Err(LoginDenial::TooManyFailures)));
             } else if self.limiter.is_repeated(login.address, cache_key) {
-                ready.push((id, Err(Denied::Credentials)));
+                ready.push((id, Err(LoginDenial::Credentials)));
             } else if let Some(verified) = self.verified.get_mut(&cache_key) {
                 ready.push((id, Ok(verified.use_from(login.address))));
                 self.queue.promote(source);
             } else {
                 self.queue.start_job(source);
-                return Some(Job {
+                return Some(LoginJob {
                     id,
                     login,
                     cache_key,
@@ -311,13 +316,13 @@ impl Gate {
 
     /// Takes a job's result, and returns the login's ID and outcome. Returns `None` if the policy has changed
     /// meanwhile, so that the login is checked again.
-    pub fn finish(&mut self, done: Done, now: Mono) -> Option<(u64, LoginResult)> {
-        let Done { job, found } = done;
-        let source = Source { address: job.login.address, cache_key: job.cache_key };
+    pub fn finish(&mut self, done: LoginJobResult, now: Mono) -> Option<(u64, LoginResult)> {
+        let LoginJobResult { job, found } = done;
+        let source = LoginKey { address: job.login.address, cache_key: job.cache_key };
         self.queue.end_job(source);
         if job.policy_version != self.policy_version {
-            let Job { id, login, cache_key, .. } = job;
-            self.queue.push_front(Waiting { id, login, cache_key, bytes: 0 });
+            let LoginJob { id, login, cache_key, .. } = job;
+            self.queue.push_front(WaitingLogin { id, login, cache_key, bytes: 0 });
             return None;
         }
 
@@ -327,9 +332,9 @@ impl Gate {
                 Ok(self.remember(job.cache_key, &job.login))
             }
             CheckOutcome::Token(identity) => Ok(identity),
-            CheckOutcome::Denied(Denied::Credentials) => {
+            CheckOutcome::Denied(LoginDenial::Credentials) => {
                 self.limiter.wrong_password(job.login.address, job.cache_key, now);
-                Err(Denied::Credentials)
+                Err(LoginDenial::Credentials)
             }
             // Count a bad token as a failure, but do not cache it: it may become valid when the clock is set.
             CheckOutcome::Denied(denied) => {
@@ -353,7 +358,7 @@ impl Gate {
         let verified = self.verified.entry(cache_key).or_insert_with(|| {
             self.order.push_back(cache_key);
             let user = login.user.as_deref().unwrap_or_default().into();
-            Verified { user, addresses: [folded(login.address); ADDRESSES_PER_PASSWORD] }
+            VerifiedPassword { user, addresses: [folded(login.address); ADDRESSES_PER_PASSWORD] }
         });
         verified.use_from(login.address)
     }
@@ -375,27 +380,28 @@ fn login_bytes(login: &Login) -> usize {
 }
 
 fn by_password(user: &Arc<str>) -> Identity {
-    Identity { user: Some(Arc::clone(user)), method: Method::Password, ..Identity::default() }
+    Identity { user: Some(Arc::clone(user)), method: AuthMethod::Password, ..Identity::default() }
 }
 
-impl Job {
+impl LoginJob {
     /// Checks the login; `system_secs` is the system's clock in seconds since 1970. Takes tens of
     /// milliseconds.
-    pub fn run(self, system_secs: u64, memory: &mut HashMemory) -> Done {
-        let found = self.found(system_secs, memory);
-        Done { job: self, found }
+    pub fn run(self, system_secs: u64, memory: &mut HashMemory) -> LoginJobResult {
+        let found = self.check(system_secs, memory);
+        LoginJobResult { job: self, found }
     }
 
-    fn found(&self, system_secs: u64, memory: &mut HashMemory) -> CheckOutcome {
+    fn check(&self, system_secs: u64, memory: &mut HashMemory) -> CheckOutcome {
         let password = self.login.password.as_deref().unwrap_or_default();
         if let Some(tokens) = &self.policy.tokens
             && is_jwt(password)
         {
             let checked = tokens.check(password, system_secs);
-            return checked.map_or_else(|bad| CheckOutcome::Denied(Denied::Token(bad)), CheckOutcome::Token);
+            return checked
+                .map_or_else(|bad| CheckOutcome::Denied(LoginDenial::Token(bad)), CheckOutcome::Token);
         }
         let user = self.login.user.as_deref().unwrap_or_default();
-        let Some(users) = &self.policy.users else { return CheckOutcome::Denied(Denied::Credentials) };
+        let Some(users) = &self.policy.users else { return CheckOutcome::Denied(LoginDenial::Credentials) };
         let stored = users.find(user);
         if stored.is_some_and(|stored| stored.verify(password, memory)) {
             return CheckOutcome::Password;
@@ -404,7 +410,7 @@ impl Job {
         if let Some(decoy) = users.decoy_after(stored) {
             std::hint::black_box(decoy.verify(password, memory));
         }
-        CheckOutcome::Denied(Denied::Credentials)
+        CheckOutcome::Denied(LoginDenial::Credentials)
     }
 }
 

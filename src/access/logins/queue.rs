@@ -14,14 +14,14 @@ use crate::{AddressKey, Login};
 
 /// What equal logins have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Source {
+pub(super) struct LoginKey {
     pub(super) address: AddressKey,
     pub(super) cache_key: CacheKey,
 }
 
 /// A login that waits for its turn.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct WaitingLogin {
     pub(super) id: u64,
     pub(super) login: Login,
     pub(super) cache_key: CacheKey,
@@ -29,18 +29,18 @@ pub(super) struct Waiting {
     pub(super) bytes: usize,
 }
 
-impl Waiting {
-    pub(super) fn source(&self) -> Source {
-        Source { address: self.login.address, cache_key: self.cache_key }
+impl WaitingLogin {
+    pub(super) fn source(&self) -> LoginKey {
+        LoginKey { address: self.login.address, cache_key: self.cache_key }
     }
 }
 
 /// The logins that wait, and the sources of those that a job is checking.
 #[derive(Debug, Default)]
 pub(super) struct LoginQueue {
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<WaitingLogin>,
     bytes: usize,
-    running: Vec<Source>,
+    running: Vec<LoginKey>,
 }
 
 impl LoginQueue {
@@ -58,16 +58,16 @@ impl LoginQueue {
     }
 
     /// Whether a login of `source` is undecided.
-    pub(super) fn contains(&self, source: Source) -> bool {
+    pub(super) fn contains(&self, source: LoginKey) -> bool {
         self.running.contains(&source) || self.waiting.iter().any(|waiting| waiting.source() == source)
     }
 
-    pub(super) fn push_back(&mut self, waiting: Waiting) {
+    pub(super) fn push_back(&mut self, waiting: WaitingLogin) {
         self.bytes += waiting.bytes;
         self.waiting.push_back(waiting);
     }
 
-    pub(super) fn push_front(&mut self, waiting: Waiting) {
+    pub(super) fn push_front(&mut self, waiting: WaitingLogin) {
         self.bytes += waiting.bytes;
         self.waiting.push_front(waiting);
     }
@@ -77,7 +77,7 @@ impl LoginQueue {
     }
 
     /// Takes the first login that need not wait for the job of an equal one.
-    pub(super) fn take_next(&mut self) -> Option<Waiting> {
+    pub(super) fn take_next(&mut self) -> Option<WaitingLogin> {
         self.take_at(self.next_index()?)
     }
 
@@ -87,17 +87,17 @@ impl LoginQueue {
         }
     }
 
-    pub(super) fn start_job(&mut self, source: Source) {
+    pub(super) fn start_job(&mut self, source: LoginKey) {
         self.running.push(source);
     }
 
-    pub(super) fn end_job(&mut self, source: Source) {
+    pub(super) fn end_job(&mut self, source: LoginKey) {
         self.running.retain(|running| *running != source);
     }
 
     /// Moves the next login of `source` to the front, after an equal one was accepted. It needs no hash, so
     /// it delays nobody.
-    pub(super) fn promote(&mut self, source: Source) {
+    pub(super) fn promote(&mut self, source: LoginKey) {
         if let Some(index) = self.waiting.iter().position(|waiting| waiting.source() == source)
             && let Some(waiting) = self.take_at(index)
         {
@@ -109,7 +109,7 @@ impl LoginQueue {
         self.waiting.iter().position(|waiting| !self.running.contains(&waiting.source()))
     }
 
-    fn take_at(&mut self, index: usize) -> Option<Waiting> {
+    fn take_at(&mut self, index: usize) -> Option<WaitingLogin> {
         let waiting = self.waiting.remove(index)?;
         self.bytes -= waiting.bytes;
         debug_assert!(!self.waiting.is_empty() || self.bytes == 0, "an empty queue counts no bytes");

@@ -20,7 +20,7 @@ const FEW_RULES: usize = 4;
 const COMPARISONS_MAX: usize = 250_000;
 
 /// All `allow` rules of a set, or all `deny` rules.
-pub(super) struct Candidates<'a> {
+pub(super) struct CandidateRules<'a> {
     set: &'a RuleSet,
     all: Vec<u32>,
     columns: [OnceCell<Column<'a>>; COLUMNS],
@@ -35,20 +35,20 @@ struct Column<'a> {
 }
 
 /// Some rules, in two sorted lists of their numbers.
-pub(super) struct Selection<'a> {
+pub(super) struct RuleSelection<'a> {
     set: &'a RuleSet,
     lists: [&'a [u32]; 2],
 }
 
-impl<'a> Candidates<'a> {
+impl<'a> CandidateRules<'a> {
     pub(super) fn new(set: &'a RuleSet, allow: bool) -> Self {
         let all = (0..).zip(&set.rules).filter(|(_, rule)| rule.allow == allow).map(|(at, _)| at).collect();
         Self { set, all, columns: Default::default(), comparisons_left: Cell::new(COMPARISONS_MAX) }
     }
 
     /// A selection with every rule that overlaps the clients of `rule` on `topic`. `None`: it is too large.
-    pub(super) fn near(&self, rule: &Rule, topic: &str) -> Option<Selection<'_>> {
-        let mut fewest = Selection { set: self.set, lists: [&self.all, &[]] };
+    pub(super) fn near(&self, rule: &Rule, topic: &str) -> Option<RuleSelection<'_>> {
+        let mut fewest = RuleSelection { set: self.set, lists: [&self.all, &[]] };
         for (number, value) in literals(rule, topic).enumerate() {
             if fewest.len() <= FEW_RULES {
                 break;
@@ -80,7 +80,7 @@ impl<'a> Candidates<'a> {
     }
 }
 
-impl<'a> Selection<'a> {
+impl<'a> RuleSelection<'a> {
     /// The first rule with a number in `range` that `is_wanted`.
     pub(super) fn first_in(&self, range: Range<u32>, is_wanted: impl Fn(&Rule) -> bool) -> Option<&'a Rule> {
         let is_found = |at: &&u32| range.contains(at) && is_wanted(self.set.rule(**at));

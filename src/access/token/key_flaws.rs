@@ -113,7 +113,7 @@ fn of_curve(block: &Block<'_>, point: &[u8]) -> Option<KeyFlaw> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::token::{TokenKeys, TokenTerms};
+    use crate::token::{TokenClaimSettings, TokenKeys};
 
     /// Made by `openssl` for this test.
     const RSA_2048: &str = "\
@@ -170,7 +170,10 @@ f9S129tzQmjvUcVF466QmNZD0pB/eHYEzJjEB1TfFFxdhuI2ikr7Kg==
     /// Line ends must make no difference.
     fn flaws(algorithm: &str, file: &str) -> Vec<KeyFlaw> {
         let [of_unix, of_windows] = [file.to_owned(), file.replace('\n', "\r\n")].map(|file| {
-            TokenKeys::new(algorithm, file.as_bytes(), &TokenTerms::default()).unwrap().flaws().to_vec()
+            TokenKeys::new(algorithm, file.as_bytes(), &TokenClaimSettings::default())
+                .unwrap()
+                .flaws()
+                .to_vec()
         });
         assert_eq!(of_unix, of_windows, "{file}");
         of_unix

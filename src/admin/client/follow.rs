@@ -29,14 +29,14 @@ pub fn follow(socket: &Path, path: &str) -> Result<StreamedResponse, ClientError
     stream.set_write_timeout(Some(SILENCE_MAX))?;
     // Request HTTP/1.0, which has no chunked encoding: the body is all bytes up to the end of the connection.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-    let mut answer = StreamedResponse(BufReader::new(stream));
-    let code = answer.head()?;
+    let mut response = StreamedResponse(BufReader::new(stream));
+    let code = response.head()?;
     if code == 200 {
-        return Ok(answer);
+        return Ok(response);
     }
     let mut body = String::new();
-    answer.0.take(LINE_BYTES_MAX).read_to_string(&mut body)?;
-    Err(ClientError::Refused { code, body })
+    response.0.take(LINE_BYTES_MAX).read_to_string(&mut body)?;
+    Err(ClientError::ErrorStatus { code, body })
 }
 
 impl StreamedResponse {
@@ -45,7 +45,7 @@ impl StreamedResponse {
         let mut source = (&mut self.0).take(LINE_BYTES_MAX);
         while !head.ends_with(b"\r\n\r\n") && source.read_until(b'\n', &mut head)? > 0 {}
         if head.is_empty() {
-            return Err(ClientError::BadAnswer("it is empty"));
+            return Err(ClientError::BadResponse("it is empty"));
         }
         Ok(Head::parse(&head)?.code)
     }

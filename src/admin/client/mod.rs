@@ -1,6 +1,6 @@
 //! A minimal HTTP client for the admin interface: one request per connection.
 //!
-//! Bounds: [`ANSWER_BYTES_MAX`] and [`ANSWER_MILLIS_MAX`] for a whole response.
+//! Bounds: [`RESPONSE_BYTES_MAX`] and [`RESPONSE_MILLIS_MAX`] for a whole response.
 
 pub mod follow;
 
@@ -10,10 +10,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Largest response in bytes.
-pub const ANSWER_BYTES_MAX: usize = 8 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// Milliseconds for a whole exchange; more than the server needs to find that its broker is stalled.
-pub(crate) const ANSWER_MILLIS_MAX: u64 = 5000;
+pub(crate) const RESPONSE_MILLIS_MAX: u64 = 5000;
 
 /// Most headers of a response.
 const HEADERS_MAX: usize = 32;
@@ -29,7 +29,7 @@ pub enum ClientError {
     Io(#[from] io::Error),
     /// The response has a status code other than 200.
     #[error("the admin interface returned {code}: {body}")]
-    Refused {
+    ErrorStatus {
         /// HTTP status code.
         code: u16,
         /// The response's body.
@@ -37,14 +37,14 @@ pub enum ClientError {
     },
     /// The response is malformed.
     #[error("invalid response from the admin interface: {0}")]
-    BadAnswer(&'static str),
+    BadResponse(&'static str),
 }
 
 impl ClientError {
     /// The `error` field of the gateway's response if there is one, or else this error's own text.
     pub fn sentence(&self) -> String {
         let given = match self {
-            Self::Refused { body, .. } => serde_json::from_str::<serde_json::Value>(body).ok(),
+            Self::ErrorStatus { body, .. } => serde_json::from_str::<serde_json::Value>(body).ok(),
             _ => None,
         };
         given.and_then(|body| body["error"].as_str().map(str::to_owned)).unwrap_or_else(|| self.to_string())
@@ -116,28 +116,28 @@ fn exchange<S: Read + Write>(
     set_write_timeout: SetTimeout<S>,
 ) -> Result<String, ClientError> {
     if !path.starts_with('/') || path.bytes().any(|byte| !byte.is_ascii_graphic()) {
-        return Err(ClientError::BadAnswer("the request path is invalid"));
+        return Err(ClientError::BadResponse("the request path is invalid"));
     }
-    let end = Instant::now() + Duration::from_millis(ANSWER_MILLIS_MAX);
-    set_write_timeout(&stream, Some(Duration::from_millis(ANSWER_MILLIS_MAX)))?;
+    let end = Instant::now() + Duration::from_millis(RESPONSE_MILLIS_MAX);
+    set_write_timeout(&stream, Some(Duration::from_millis(RESPONSE_MILLIS_MAX)))?;
     let length = match body.len() {
         0 => String::new(),
         length => format!("Content-Type: application/json\r\nContent-Length: {length}\r\n"),
     };
     write!(stream, "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{length}Connection: close\r\n\r\n{body}")?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let mut chunk = [0; 16 << 10];
     loop {
         let left = end.checked_duration_since(Instant::now()).filter(|left| !left.is_zero());
         set_read_timeout(&stream, Some(left.ok_or_else(|| io::Error::from(io::ErrorKind::TimedOut))?))?;
         match stream.read(&mut chunk) {
-            Ok(0) => return parse(&answer),
-            Ok(count) => answer.extend_from_slice(&chunk[..count]),
+            Ok(0) => return parse(&response),
+            Ok(count) => response.extend_from_slice(&chunk[..count]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error.into()),
         }
-        if answer.len() > ANSWER_BYTES_MAX {
-            return Err(ClientError::BadAnswer("it is too long"));
+        if response.len() > RESPONSE_BYTES_MAX {
+            return Err(ClientError::BadResponse("it is too long"));
         }
     }
 }
@@ -145,13 +145,13 @@ fn exchange<S: Read + Write>(
 fn parse(response: &[u8]) -> Result<String, ClientError> {
     let head = Head::parse(response)?;
     let body =
-        str::from_utf8(&response[head.bytes..]).map_err(|_| ClientError::BadAnswer("it is not UTF-8"))?;
+        str::from_utf8(&response[head.bytes..]).map_err(|_| ClientError::BadResponse("it is not UTF-8"))?;
     if head.content_length != Some(body.len()) {
-        return Err(ClientError::BadAnswer("its length differs from Content-Length"));
+        return Err(ClientError::BadResponse("its length differs from Content-Length"));
     }
     match head.code {
         200 => Ok(body.to_owned()),
-        code => Err(ClientError::Refused { code, body: body.to_owned() }),
+        code => Err(ClientError::ErrorStatus { code, body: body.to_owned() }),
     }
 }
 
@@ -169,8 +169,8 @@ impl Head {
         let mut head = httparse::Response::new(&mut headers);
         let (bytes, code) = match (head.parse(response), head.code) {
             (Ok(httparse::Status::Complete(bytes)), Some(code)) => (bytes, code),
-            (Ok(_), _) | (_, Some(_)) => return Err(ClientError::BadAnswer("its headers are incomplete")),
-            (Err(_), None) => return Err(ClientError::BadAnswer("its first line has no status code")),
+            (Ok(_), _) | (_, Some(_)) => return Err(ClientError::BadResponse("its headers are incomplete")),
+            (Err(_), None) => return Err(ClientError::BadResponse("its first line has no status code")),
         };
         let length = head.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
         let content_length = length.and_then(|header| str::from_utf8(header.value).ok()?.parse().ok());
@@ -187,16 +187,16 @@ mod tests {
         let whole = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nbody";
         assert_eq!(parse(whole).unwrap(), "body");
         for end in 0..whole.len() {
-            assert!(matches!(parse(&whole[..end]), Err(ClientError::BadAnswer(_))), "cut at {end}");
+            assert!(matches!(parse(&whole[..end]), Err(ClientError::BadResponse(_))), "cut at {end}");
         }
     }
 
     #[test]
     fn an_answer_other_than_200_is_an_error_with_its_body() {
         let error = parse(b"HTTP/1.1 503 Nope\r\ncontent-length: 2\r\n\r\n{}").unwrap_err();
-        assert!(matches!(error, ClientError::Refused { code: 503, ref body } if body == "{}"), "{error}");
+        assert!(matches!(error, ClientError::ErrorStatus { code: 503, ref body } if body == "{}"), "{error}");
         assert_eq!(error.sentence(), error.to_string());
-        let told = ClientError::Refused { code: 409, body: r#"{"error":"it is full"}"#.into() };
+        let told = ClientError::ErrorStatus { code: 409, body: r#"{"error":"it is full"}"#.into() };
         assert_eq!(told.sentence(), "it is full");
     }
 

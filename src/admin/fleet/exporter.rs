@@ -12,11 +12,11 @@ use axum::routing::get;
 use tokio::net::TcpListener;
 
 use super::metrics::{FleetSnapshot, render};
-use crate::http::guard::Capped;
+use crate::http::guard::CappedListener;
 use crate::report::metrics::CONTENT_TYPE;
 
 /// The fleet's state, shared between the subscriber to the reports and the HTTP server.
-pub type Shared = Arc<Mutex<FleetSnapshot>>;
+pub type SharedFleetSnapshot = Arc<Mutex<FleetSnapshot>>;
 
 /// Listens on `address`.
 ///
@@ -37,12 +37,12 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 ///
 /// # Errors
 /// When the listener fails.
-pub async fn serve(listener: TcpListener, snapshot: Shared) -> io::Result<()> {
+pub async fn serve(listener: TcpListener, snapshot: SharedFleetSnapshot) -> io::Result<()> {
     let router = Router::new().route("/metrics", get(metrics)).with_state(snapshot);
-    axum::serve(Capped::new(listener), router).await
+    axum::serve(CappedListener::new(listener), router).await
 }
 
-async fn metrics(State(snapshot): State<Shared>) -> Response {
+async fn metrics(State(snapshot): State<SharedFleetSnapshot>) -> Response {
     let snapshot = snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone();
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], render(snapshot)).into_response()
 }

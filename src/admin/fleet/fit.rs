@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tidegate_model::SharedSort;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 
 use crate::request::queues::QueueLine;
 
 /// The entries that a response lacks, by the path of their list, such as `health.problems`.
-pub type Omitted = BTreeMap<String, u64>;
+pub type OmittedCounts = BTreeMap<String, u64>;
 
-/// The field of a response with its [`Omitted`].
+/// The field of a response with its [`OmittedCounts`].
 const OMITTED: &str = "omitted";
 /// The room that is kept for that field.
 const OMITTED_BYTES_MAX: usize = 1 << 10;
@@ -28,7 +28,7 @@ const CUT_BYTES_MIN: usize = 256;
 
 /// The type of a response, as far as it decides how that is cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AnswerKind {
+pub(crate) enum ResponseKind {
     /// A list of [`QueueLine`], sorted by name.
     QueueLines,
     /// The first messages of a queue.
@@ -38,7 +38,7 @@ pub(crate) enum AnswerKind {
     Other,
 }
 
-impl AnswerKind {
+impl ResponseKind {
     /// The kind of response that `route` returns.
     pub(crate) fn of(route: &str) -> Self {
         match route {
@@ -71,58 +71,58 @@ impl AnswerKind {
 }
 
 /// Truncates the response `body` to at most `bytes_max`.
-pub(crate) fn fit(kind: AnswerKind, body: String, bytes_max: usize) -> String {
+pub(crate) fn fit(kind: ResponseKind, body: String, bytes_max: usize) -> String {
     if body.len() <= bytes_max {
         return body;
     }
-    let Ok(mut answer @ Value::Object(_)) = serde_json::from_str(&body) else {
+    let Ok(mut response @ Value::Object(_)) = serde_json::from_str(&body) else {
         return plain(&body, bytes_max).into();
     };
     let room = bytes_max - OMITTED_BYTES_MAX;
-    let mut omitted = Omitted::new();
+    let mut omitted = OmittedCounts::new();
 
     if let Some(pointer) = kind.bare_list()
-        && let Some(list) = answer.pointer_mut(pointer)
+        && let Some(list) = response.pointer_mut(pointer)
     {
         cut(kind, list, pointer.split('/').nth(1).unwrap_or_default(), room, &mut omitted);
         if let Some(Value::Object(first)) = list.get_mut(0) {
             first.insert(OMITTED.to_owned(), json!(omitted));
         }
-        return answer.to_string();
+        return response.to_string();
     }
 
     // Drop an overview's history as a whole: its lists must have equal lengths, and only the web UI shows them.
-    if let Some(history) = answer.as_object_mut().and_then(|fields| fields.remove("history")) {
+    if let Some(history) = response.as_object_mut().and_then(|fields| fields.remove("history")) {
         omitted.insert("history".to_owned(), history["up"].as_array().map_or(0, Vec::len) as u64);
     }
     let page = kind.page();
     let cursor_bytes_max = if page.is_some() { ENTRY_BYTES_MAX } else { 0 };
-    cut(kind, &mut answer, "", room - cursor_bytes_max, &mut omitted);
+    cut(kind, &mut response, "", room - cursor_bytes_max, &mut omitted);
 
     if let Some((list, cursor)) = page
         && omitted.contains_key(list)
-        && let Some(last) = answer[list].as_array().and_then(|entries| entries.last())
+        && let Some(last) = response[list].as_array().and_then(|entries| entries.last())
     {
-        answer["next"] = last[cursor].clone();
+        response["next"] = last[cursor].clone();
     }
-    if let (Some(missed), Some(lines)) = (answer["missed"].as_u64(), omitted.get("lines")) {
-        answer["missed"] = json!(missed + lines);
+    if let (Some(missed), Some(lines)) = (response["missed"].as_u64(), omitted.get("lines")) {
+        response["missed"] = json!(missed + lines);
     }
-    answer[OMITTED] = json!(omitted);
-    answer.to_string()
+    response[OMITTED] = json!(omitted);
+    response.to_string()
 }
 
 /// What the response `body` lacks. Empty if it is whole.
-pub fn omitted(body: &str) -> Omitted {
-    let answer: Value = serde_json::from_str(body).unwrap_or_default();
-    let bare = [AnswerKind::QueueLines, AnswerKind::Peek];
-    let first_entries = bare.iter().filter_map(|kind| answer.pointer(kind.bare_list()?)?.get(0));
-    let found = first_entries.chain([&answer]).find_map(|holder| holder.get(OMITTED));
+pub fn omitted(body: &str) -> OmittedCounts {
+    let response: Value = serde_json::from_str(body).unwrap_or_default();
+    let bare = [ResponseKind::QueueLines, ResponseKind::Peek];
+    let first_entries = bare.iter().filter_map(|kind| response.pointer(kind.bare_list()?)?.get(0));
+    let found = first_entries.chain([&response]).find_map(|object| object.get(OMITTED));
     found.and_then(|counts| serde_json::from_value(counts.clone()).ok()).unwrap_or_default()
 }
 
 /// Cuts `value`, which is at `path` in the response, to `room` bytes.
-fn cut(kind: AnswerKind, value: &mut Value, path: &str, room: usize, omitted: &mut Omitted) {
+fn cut(kind: ResponseKind, value: &mut Value, path: &str, room: usize, omitted: &mut OmittedCounts) {
     if bytes(value) <= room.max(CUT_BYTES_MIN) {
         return;
     }
@@ -137,11 +137,11 @@ fn cut(kind: AnswerKind, value: &mut Value, path: &str, room: usize, omitted: &m
 
 /// The small fields stay whole, and the large ones share the rest of the room equally.
 fn cut_fields(
-    kind: AnswerKind,
+    kind: ResponseKind,
     fields: &mut Map<String, Value>,
     path: &str,
     room: usize,
-    omitted: &mut Omitted,
+    omitted: &mut OmittedCounts,
 ) {
     let name_bytes: usize = fields.keys().map(|name| name.len() + r#""":,"#.len()).sum();
     let mut room = room.saturating_sub(name_bytes + "{}".len());
@@ -156,14 +156,20 @@ fn cut_fields(
 }
 
 /// Keeps the most important entries that fit, in their order.
-fn cut_list(kind: AnswerKind, entries: &mut Vec<Value>, path: &str, room: usize, omitted: &mut Omitted) {
+fn cut_list(
+    kind: ResponseKind,
+    entries: &mut Vec<Value>,
+    path: &str,
+    room: usize,
+    omitted: &mut OmittedCounts,
+) {
     let mut order: Vec<usize> = (0..entries.len()).collect();
     order.shared_sort_by_key(|at| (Reverse(importance(kind, path, &entries[*at])), *at));
 
     let mut is_kept = vec![false; entries.len()];
     let mut used = "[]".len();
     for at in order {
-        let mut within = Omitted::new();
+        let mut within = OmittedCounts::new();
         // Never cut a nested list: it is a pair, such as a user property.
         if !entries[at].is_array() {
             cut(kind, &mut entries[at], path, ENTRY_BYTES_MAX, &mut within);
@@ -178,8 +184,8 @@ fn cut_list(kind: AnswerKind, entries: &mut Vec<Value>, path: &str, room: usize,
         }
     }
 
-    let mut verdicts = is_kept.iter();
-    entries.retain(|_| verdicts.next() == Some(&true));
+    let mut kept_flags = is_kept.iter();
+    entries.retain(|_| kept_flags.next() == Some(&true));
     if entries.len() < is_kept.len() {
         omitted.insert(path.to_owned(), (is_kept.len() - entries.len()) as u64);
     }
@@ -187,8 +193,8 @@ fn cut_list(kind: AnswerKind, entries: &mut Vec<Value>, path: &str, room: usize,
 
 /// How much an `entry` of the list at `path` matters. Among equals the earlier one stays: most lists have the
 /// largest, the worst or the latest first.
-fn importance(kind: AnswerKind, path: &str, entry: &Value) -> u64 {
-    if kind == AnswerKind::QueueLines {
+fn importance(kind: ResponseKind, path: &str, entry: &Value) -> u64 {
+    if kind == ResponseKind::QueueLines {
         let line = QueueLine::deserialize(entry).unwrap_or_default();
         return if line.of_bridge().is_some() { u64::MAX } else { line.messages };
     }
@@ -210,24 +216,29 @@ mod tests {
 
     use super::*;
     use crate::Overview;
-    use crate::report::overview::{History, LinkView, Problem};
-    use crate::request::queues::{Peeked, QueueResponse};
-    use crate::routes::log::{Line, Lines};
+    use crate::report::overview::{ChartHistory, LinkView, Problem};
+    use crate::request::queues::{PeekedMessage, QueueResponse};
+    use crate::routes::log::{LogLine, LogResponse};
 
     const BYTES_MAX: usize = 64 << 10;
 
     /// The answer as its asker reads it.
-    fn fitted<T: serde::Serialize + serde::de::DeserializeOwned>(route: &str, answer: &T) -> (T, Omitted) {
-        let body = fit(AnswerKind::of(route), serde_json::to_string(answer).unwrap(), BYTES_MAX);
+    fn fitted<T: serde::Serialize + serde::de::DeserializeOwned>(
+        route: &str,
+        response: &T,
+    ) -> (T, OmittedCounts) {
+        let body = fit(ResponseKind::of(route), serde_json::to_string(response).unwrap(), BYTES_MAX);
         assert!(body.len() <= BYTES_MAX, "{} bytes", body.len());
         (serde_json::from_str(&body).unwrap(), omitted(&body))
     }
 
     #[test]
     fn a_log_loses_its_oldest_lines() {
-        let lines = (1..=500).map(|number| Line { number, text: "\"".repeat(150), ..Line::default() });
-        let (log, omitted) =
-            fitted("/api/v1/log", &Lines { lines: lines.collect(), missed: 3, ..Lines::default() });
+        let lines = (1..=500).map(|number| LogLine { number, text: "\"".repeat(150), ..LogLine::default() });
+        let (log, omitted) = fitted(
+            "/api/v1/log",
+            &LogResponse { lines: lines.collect(), missed: 3, ..LogResponse::default() },
+        );
         assert!(log.lines.iter().map(|line| line.number).eq(omitted["lines"] + 1..=500));
         assert_eq!(log.missed, omitted["lines"] + 3);
         assert!(log.lines.len() > 150);
@@ -262,11 +273,11 @@ mod tests {
     #[test]
     fn a_message_that_is_larger_than_an_answer_hides_no_other() {
         let properties = vec![("k".to_owned(), "\u{1}".repeat(100)); 200];
-        let huge = Peeked { topic: "\"".repeat(65_535), properties, ..Peeked::default() };
-        let (answer, omitted) =
-            fitted("/queues/peek", &QueueResponse::Messages(vec![huge, Peeked::default()], 7));
+        let huge = PeekedMessage { topic: "\"".repeat(65_535), properties, ..PeekedMessage::default() };
+        let (response, omitted) =
+            fitted("/queues/peek", &QueueResponse::Messages(vec![huge, PeekedMessage::default()], 7));
 
-        let QueueResponse::Messages(shown, 7) = answer else { panic!("{answer:?}") };
+        let QueueResponse::Messages(shown, 7) = response else { panic!("{response:?}") };
         assert!(shown.len() == 2 && shown[0].topic.ends_with('…'));
         assert_eq!(shown[0].properties.len() as u64 + omitted["messages.properties"], 200);
     }
@@ -275,7 +286,7 @@ mod tests {
     fn an_overview_keeps_its_problems_and_its_offline_bridges() {
         let link = |state: &str| LinkView { state: state.into(), ..LinkView::default() };
         let links = [vec![link("connected"); 1000], vec![link("away")]].concat();
-        let mut whole = Overview { links, history: Some(History::default()), ..Overview::default() };
+        let mut whole = Overview { links, history: Some(ChartHistory::default()), ..Overview::default() };
         whole.health.problems = vec![Problem { hint: "x".repeat(1000), ..Problem::default() }; 20];
 
         let (overview, _) = fitted("/api/v1/overview", &whole);

@@ -33,6 +33,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use report::Report;
-pub use reporter::Reporter;
-pub use table::Table;
+pub use report::HealthReport;
+pub use reporter::HealthReporter;
+pub use table::FleetTable;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tidegate_bridge::status::LinkStatus;
 use tokio::sync::{oneshot, watch};
 
-use super::Reporter;
+use super::HealthReporter;
 use crate::request::Requester;
 
 /// Time between two samples.
@@ -16,7 +16,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 pub async fn publish_reports(
     broker: Requester,
     link: Arc<LinkStatus>,
-    mut reporter: Reporter,
+    mut reporter: HealthReporter,
     first: oneshot::Sender<()>,
     mut stop: watch::Receiver<bool>,
 ) {

@@ -27,7 +27,7 @@ pub(crate) const DEGRADED: &str = "degraded";
 /// The payload of `TOPIC/GATEWAY/health`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Report {
+pub struct HealthReport {
     /// The format's version.
     pub v: u32,
     /// When the report was made, in seconds since 1970.
@@ -112,7 +112,7 @@ fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-impl Report {
+impl HealthReport {
     /// The overdue devices in words: `3 overdue devices (a, b and 1 more)`.
     pub(crate) fn overdue_devices(&self) -> String {
         let devices = counted(self.overdue, "overdue device", "overdue devices");

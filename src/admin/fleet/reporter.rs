@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use heapless::Deque;
 use tidegate_bridge::presence::REPORT_BYTES_MAX;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 
 use super::report::{
-    DEGRADED, DataKilobytes, LEDGERS_MAX, OTHER_BRIDGES, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report, VERSION,
-    kilobytes,
+    DEGRADED, DataKilobytes, HealthReport, LEDGERS_MAX, OTHER_BRIDGES, PROBLEM_BYTES_MAX, PROBLEMS_MAX,
+    VERSION, kilobytes,
 };
 use crate::Overview;
 use crate::report::overview::problems::shorten;
@@ -32,7 +32,7 @@ const WAITING_MIN: u64 = 1_000;
 
 /// Builds the reports for one bridge. Times are milliseconds since 1970.
 #[derive(Clone, Debug)]
-pub struct Reporter {
+pub struct HealthReporter {
     link: String,
     every_millis: u64,
     /// When each hour began, and how long the bridge was offline in it.
@@ -43,10 +43,10 @@ pub struct Reporter {
     /// Whether the gateway is degraded, and when that last changed.
     since: Option<(bool, u64)>,
     /// The last report that was passed on, and when.
-    last_sent: Option<(Report, u64)>,
+    last_sent: Option<(HealthReport, u64)>,
 }
 
-impl Reporter {
+impl HealthReporter {
     /// A reporter for the bridge `link`, with at most `every` between two reports.
     pub fn new(link: String, every: Duration) -> Self {
         let every_millis = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
@@ -62,7 +62,7 @@ impl Reporter {
     }
 
     /// Samples the overview. Returns a report if one is due.
-    pub fn sample(&mut self, overview: &Overview) -> Option<Report> {
+    pub fn sample(&mut self, overview: &Overview) -> Option<HealthReport> {
         let is_up = overview.links.iter().any(|link| link.name == self.link && link.state == "connected");
         self.follow_date(overview.gateway.started);
         self.count_offline_time(is_up, overview.now);
@@ -87,7 +87,7 @@ impl Reporter {
         }
     }
 
-    fn is_due(&self, report: &Report, overview: &Overview) -> bool {
+    fn is_due(&self, report: &HealthReport, overview: &Overview) -> bool {
         let Some((last_sent, at)) = &self.last_sent else { return true };
         let passed = overview.now.saturating_sub(*at);
         let less = last_sent.waiting.min(report.waiting);
@@ -109,7 +109,7 @@ impl Reporter {
 
     /// Whether the bridge's budget would let a message of normal priority leave that has the size of `report`, and
     /// has waited for `waited_millis`.
-    fn budget_allows(&self, report: &Report, waited_millis: u64, overview: &Overview) -> bool {
+    fn budget_allows(&self, report: &HealthReport, waited_millis: u64, overview: &Overview) -> bool {
         let bridge_name = self.link.split_once('/').map_or(&*self.link, |(bridge, _)| bridge);
         let bridge = overview.bridges.iter().find(|bridge| bridge.name == bridge_name);
         let Some(budget) = bridge.and_then(|bridge| bridge.usage?.budget) else { return true };
@@ -133,7 +133,7 @@ impl Reporter {
         }
     }
 
-    fn report(&mut self, overview: &Overview) -> Report {
+    fn report(&mut self, overview: &Overview) -> HealthReport {
         // Leave out the outage of the reporting link: it is connected whenever the report arrives.
         let problems: Vec<_> =
             overview.health.problems.iter().filter(|one| !one.is_outage_of(&self.link)).collect();
@@ -147,7 +147,7 @@ impl Reporter {
         let denied_and_queued = denied_topic.map(|topic| plain(topic, PROBLEM_BYTES_MAX).into_string());
         let flow = &overview.flow;
         let disk = &overview.disk;
-        let mut report = Report {
+        let mut report = HealthReport {
             v: VERSION,
             at: overview.now / 1000,
             every_s: self.every_millis / 1000,
@@ -194,9 +194,9 @@ fn ledgers(overview: &Overview) -> BTreeMap<String, BTreeMap<String, u64>> {
     let mut ledgers: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
     for (at, bridge) in overview.bridges.iter().enumerate() {
         let name = if at < LEDGERS_MAX { &bridge.name } else { OTHER_BRIDGES };
-        let terms = ledgers.entry(name.to_owned()).or_default();
+        let counters = ledgers.entry(name.to_owned()).or_default();
         for (term, count) in bridge.ledger.flat() {
-            *terms.entry(term).or_default() += count;
+            *counters.entry(term).or_default() += count;
         }
     }
     ledgers
@@ -238,13 +238,13 @@ mod tests {
         overview
     }
 
-    fn reporter() -> Reporter {
-        Reporter::new("up".into(), Duration::from_secs(900))
+    fn reporter() -> HealthReporter {
+        HealthReporter::new("up".into(), Duration::from_secs(900))
     }
 
     #[test]
     fn a_jump_of_the_date_moves_what_is_remembered() {
-        let mut reporter = Reporter::new("up".into(), Duration::from_secs(900));
+        let mut reporter = HealthReporter::new("up".into(), Duration::from_secs(900));
         let mut sample = |started: u64, uptime: u64| {
             let mut overview = Overview { now: started + uptime, ..Overview::default() };
             overview.gateway.started = started;
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn the_ledgers_of_many_bridges_fit_into_a_report_and_lose_no_message() {
         let mut overview = overview(0, "connected", &[]);
-        let mut ledger = tidegate_model::status::Terms { matched: 1 << 32, ..Default::default() };
+        let mut ledger = tidegate_model::status::LedgerCounts { matched: 1 << 32, ..Default::default() };
         ledger.dropped =
             tidegate_model::DropCause::ALL.map(|cause| (cause.code().to_owned(), 1 << 32)).into();
         let budget = Some(BudgetStatus { bytes: 5_000_000_000, ..BudgetStatus::default() });
@@ -378,7 +378,7 @@ mod tests {
             reporter().sample(&overview(0, "connected", &["login_refused", "dead_letters"])).unwrap();
         let json = report.to_json();
         assert!(json.len() < 400, "{} bytes", json.len());
-        assert_eq!(serde_json::from_slice::<Report>(&json).unwrap(), report);
+        assert_eq!(serde_json::from_slice::<HealthReport>(&json).unwrap(), report);
     }
 
     #[test]

@@ -9,11 +9,11 @@
 //! Topic says the same.
 
 /// The header that names the response topic.
-const ANSWER_TO: &str = "Answer-To: ";
+const RESPONSE_TOPIC_HEADER: &str = "Answer-To: ";
 /// Longest response in bytes.
-pub const ANSWER_BYTES_MAX: usize = 64 << 10;
+pub const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// The part of that for the body.
-pub(crate) const BODY_BYTES_MAX: usize = ANSWER_BYTES_MAX - "200\n\n".len();
+pub(crate) const BODY_BYTES_MAX: usize = RESPONSE_BYTES_MAX - "200\n\n".len();
 
 /// What `fleet.remote = "see"` allows: whole paths, and prefixes that end with `/`.
 const READ_ONLY_PATHS: [&str; 10] = [
@@ -35,15 +35,17 @@ pub(crate) struct FleetRequest {
     /// Path and query.
     pub path: String,
     /// The topic for the response at the central broker.
-    pub answer_to: Option<String>,
+    pub response_topic: Option<String>,
 }
 
 impl FleetRequest {
     /// Encodes the request.
     pub(crate) fn write(&self) -> String {
-        let answer_to =
-            self.answer_to.as_ref().map_or_else(String::new, |topic| format!("{ANSWER_TO}{topic}\n"));
-        format!("GET {}\n{answer_to}\n", self.path)
+        let header = self
+            .response_topic
+            .as_ref()
+            .map_or_else(String::new, |topic| format!("{RESPONSE_TOPIC_HEADER}{topic}\n"));
+        format!("GET {}\n{header}\n", self.path)
     }
 
     /// Decodes a request. `None`: the payload is malformed, or its method is not GET.
@@ -51,9 +53,10 @@ impl FleetRequest {
         let text = std::str::from_utf8(payload).ok()?;
         let mut lines = text.lines();
         let path = lines.next()?.strip_prefix("GET ")?.split(' ').next()?.to_owned();
-        let answer_to =
-            lines.take_while(|line| !line.is_empty()).find_map(|line| line.strip_prefix(ANSWER_TO));
-        Some(Self { path, answer_to: answer_to.map(str::to_owned) })
+        let response_topic = lines
+            .take_while(|line| !line.is_empty())
+            .find_map(|line| line.strip_prefix(RESPONSE_TOPIC_HEADER));
+        Some(Self { path, response_topic: response_topic.map(str::to_owned) })
     }
 
     /// The path without its query.
@@ -71,12 +74,12 @@ impl FleetRequest {
 }
 
 /// Encodes a response. Its body has at most [`BODY_BYTES_MAX`].
-pub(crate) fn write_answer(code: u16, body: &str) -> String {
+pub(crate) fn write_response(code: u16, body: &str) -> String {
     format!("{code}\n\n{body}")
 }
 
 /// Decodes the status code and the body of a response. `None`: the payload is malformed.
-pub(crate) fn read_answer(payload: &[u8]) -> Option<(u16, &str)> {
+pub(crate) fn read_response(payload: &[u8]) -> Option<(u16, &str)> {
     let (code, body) = std::str::from_utf8(payload).ok()?.split_once("\n\n")?;
     Some((code.parse().ok()?, body))
 }
@@ -87,8 +90,10 @@ mod tests {
 
     #[test]
     fn a_question_is_read_as_it_was_written_and_only_looks_are_answered() {
-        let request =
-            |path: &str| FleetRequest { path: path.into(), answer_to: Some("tidegate/answers/7".into()) };
+        let request = |path: &str| FleetRequest {
+            path: path.into(),
+            response_topic: Some("tidegate/answers/7".into()),
+        };
         let written = request("/api/v1/clients/pump%2D3").write();
         let read = FleetRequest::read(written.as_bytes()).unwrap();
         assert_eq!(read, request("/api/v1/clients/pump%2D3"));
@@ -105,7 +110,7 @@ mod tests {
             assert!(!request(other).is_read_only(), "{other}");
         }
         let old = FleetRequest::read(b"GET /status HTTP/1.1\n\nbody").unwrap();
-        assert_eq!((old.path.as_str(), old.answer_to), ("/status", None));
+        assert_eq!((old.path.as_str(), old.response_topic), ("/status", None));
         for none in [&b""[..], b"POST /reload\n\n", &[0xff], b"GET"] {
             assert_eq!(FleetRequest::read(none), None);
         }
@@ -113,8 +118,8 @@ mod tests {
 
     #[test]
     fn an_answer_is_read_as_it_was_written() {
-        let answer = write_answer(200, "{\n\n}");
-        assert_eq!(read_answer(answer.as_bytes()), Some((200, "{\n\n}")));
-        assert_eq!(read_answer(b"what?"), None);
+        let answer = write_response(200, "{\n\n}");
+        assert_eq!(read_response(answer.as_bytes()), Some((200, "{\n\n}")));
+        assert_eq!(read_response(b"what?"), None);
     }
 }

@@ -6,20 +6,20 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use tidegate_model::link::ANSWERS;
+use tidegate_model::bridge::FLEET_RESPONSE_PREFIX;
 use tidegate_model::{Message, MessageHead, Properties};
 
-use super::fit::{AnswerKind, fit};
-use super::request::{BODY_BYTES_MAX, FleetRequest, write_answer};
+use super::fit::{ResponseKind, fit};
+use super::request::{BODY_BYTES_MAX, FleetRequest, write_response};
 use crate::client::{self, ClientError};
 use crate::request::clients::KNOWN_USERS_ONLY;
 
 /// The level that every response topic has at the central broker.
-const ANSWERS_LEVEL: &str = "/answers/";
+const RESPONSE_LEVEL: &str = "/answers/";
 
 /// The response, as a message for the bridge that brought the request. `None`: the request is malformed or
 /// has no response topic. Blocks until the admin interface on `socket` has responded.
-pub fn answer(incoming: &Message, socket: &Path) -> Option<Message> {
+pub fn respond(incoming: &Message, socket: &Path) -> Option<Message> {
     let (topic, request) = read(incoming)?;
     Some(message(&topic, &response_to(socket, &request), incoming))
 }
@@ -29,9 +29,9 @@ pub fn answer(incoming: &Message, socket: &Path) -> Option<Message> {
 fn read(incoming: &Message) -> Option<(String, FleetRequest)> {
     let request = FleetRequest::read(incoming.payload())?;
     let named = incoming.properties().and_then(|properties| properties.response_topic.as_deref());
-    let (_, rest) = named.or(request.answer_to.as_deref())?.rsplit_once(ANSWERS_LEVEL)?;
+    let (_, rest) = named.or(request.response_topic.as_deref())?.rsplit_once(RESPONSE_LEVEL)?;
     let is_name = !rest.is_empty() && !rest.contains(['+', '#', '\0']);
-    let topic = is_name.then(|| format!("{ANSWERS}{rest}"))?;
+    let topic = is_name.then(|| format!("{FLEET_RESPONSE_PREFIX}{rest}"))?;
     Some((topic, request))
 }
 
@@ -49,15 +49,15 @@ fn message(topic: &str, text: &str, incoming: &Message) -> Message {
 fn response_to(socket: &Path, request: &FleetRequest) -> String {
     if !request.is_read_only() {
         let error = "remote access is read-only and excludes payloads";
-        return write_answer(403, &json!({ "error": error }).to_string());
+        return write_response(403, &json!({ "error": error }).to_string());
     }
     let (code, body) = match client::get(socket, &as_viewer(&request.path)) {
         Ok(body) if request.route() == "/queues/peek" => (200, without_payloads(&body)),
         Ok(body) => (200, body),
-        Err(ClientError::Refused { code, body }) => (code, body),
+        Err(ClientError::ErrorStatus { code, body }) => (code, body),
         Err(error) => (503, json!({ "error": error.to_string() }).to_string()),
     };
-    write_answer(code, &fit(AnswerKind::of(request.route()), body, BODY_BYTES_MAX))
+    write_response(code, &fit(ResponseKind::of(request.route()), body, BODY_BYTES_MAX))
 }
 
 /// Adds the parameter that hides unknown user names to `path`. The Unix socket would otherwise respond as to

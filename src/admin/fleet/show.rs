@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_model::SharedSort;
-use tidegate_model::refusals::text::grouped;
+use tidegate_model::rejections::text::grouped;
 use tidegate_model::text::table::Heading::{self, Number, Text};
 use tidegate_model::text::wrap::{COLUMNS, wrapped};
 use tidegate_model::text::{counted, some_of, span, table};
 
-use super::table::{Gateway, GatewayState, Table};
+use super::table::{FleetTable, GatewayEntry, GatewayState};
 use crate::report::overview::FORECAST_DAYS_MAX;
 
 /// Gateways that are listed unless all are wanted.
@@ -28,7 +28,7 @@ const HEAD: [Heading; 7] = [
 
 /// One line for each gateway that needs attention, the worst first, and a summary of the rest. `all`: one
 /// line for each gateway.
-pub fn render(table: &Table, all: bool, now: u64) -> String {
+pub fn render(table: &FleetTable, all: bool, now: u64) -> String {
     if table.is_empty() {
         return "No gateway has reported to this broker yet.\n".to_owned();
     }
@@ -51,7 +51,7 @@ pub fn render(table: &Table, all: bool, now: u64) -> String {
     out
 }
 
-fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
+fn cells(name: &str, gateway: &GatewayEntry, now: u64) -> [String; 7] {
     let state = gateway.state();
     let is_offline = state == GatewayState::Away;
     let since = gateway.since().map_or_else(|| "?".to_owned(), |at| span(now.saturating_sub(at)));
@@ -78,14 +78,14 @@ fn cells(name: &str, gateway: &Gateway, now: u64) -> [String; 7] {
 }
 
 /// The sentence on a gateway's overdue devices, if it has any.
-fn overdue(name: &str, gateway: &Gateway) -> Option<String> {
+fn overdue(name: &str, gateway: &GatewayEntry) -> Option<String> {
     let report = gateway.report.as_ref().filter(|report| report.overdue > 0)?;
     let verb = if gateway.state() == GatewayState::Away { "last reported" } else { "has" };
     Some(wrapped(&format!("{name} {verb} {}.", report.overdue_devices()), 0))
 }
 
 /// One paragraph for all gateways whose messages are denied and stay queued, since they share the central ACL.
-fn denials(gateways: &[(&str, &Gateway)]) -> Option<String> {
+fn denials(gateways: &[(&str, &GatewayEntry)]) -> Option<String> {
     let online = gateways.iter().filter(|(_, gateway)| gateway.state() != GatewayState::Away);
     let mut denied = online
         .filter_map(|(name, gateway)| Some((name, gateway.report.as_ref()?.denied_and_queued.as_ref()?)));
@@ -99,7 +99,12 @@ fn denials(gateways: &[(&str, &Gateway)]) -> Option<String> {
 }
 
 /// How many gateways are healthy, and how many run another version than most.
-fn append_summary(out: &mut String, gateways: &[(&str, &Gateway)], shown: usize, needs_attention: usize) {
+fn append_summary(
+    out: &mut String,
+    gateways: &[(&str, &GatewayEntry)],
+    shown: usize,
+    needs_attention: usize,
+) {
     let mut parts = Vec::new();
     let hidden = needs_attention.saturating_sub(shown);
     if hidden > 0 {
@@ -135,7 +140,7 @@ fn append_summary(out: &mut String, gateways: &[(&str, &Gateway)], shown: usize,
 }
 
 /// At how many of the `healthy` gateways each kind of notice stands, the most frequent first.
-fn notices(healthy: &[(&str, &Gateway)], are_listed: bool) -> Option<String> {
+fn notices(healthy: &[(&str, &GatewayEntry)], are_listed: bool) -> Option<String> {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for report in healthy.iter().filter_map(|(_, gateway)| gateway.report.as_ref()) {
         for code in report.codes().collect::<BTreeSet<_>>() {
@@ -162,18 +167,19 @@ pub fn version_numbers(version: &str) -> Vec<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::Report;
+    use crate::fleet::HealthReport;
 
     const NOW: u64 = 1_800_000_000;
 
-    fn table(healthy: usize) -> Table {
-        let mut table = Table::default();
-        let report = Report { at: NOW, since: NOW - 840, version: "0.2.0".into(), ..Report::default() };
+    fn table(healthy: usize) -> FleetTable {
+        let mut table = FleetTable::default();
+        let report =
+            HealthReport { at: NOW, since: NOW - 840, version: "0.2.0".into(), ..HealthReport::default() };
         for n in 0..healthy {
             table.receive(&format!("gateway-{n}/online"), b"1", NOW);
             table.receive(&format!("gateway-{n}/health"), &report.to_json(), NOW);
         }
-        let ill = Report {
+        let ill = HealthReport {
             state: "degraded".into(),
             problems: vec!["login_refused:pump-3".into()],
             waiting: 2,
@@ -182,8 +188,12 @@ mod tests {
         };
         table.receive("gateway-17x/online", b"1", NOW);
         table.receive("gateway-17x/health", &ill.to_json(), NOW);
-        let gone =
-            Report { at: NOW - 187_200, full_in_d: Some(3), problems: vec!["disk_soon".into()], ..report };
+        let gone = HealthReport {
+            at: NOW - 187_200,
+            full_in_d: Some(3),
+            problems: vec!["disk_soon".into()],
+            ..report
+        };
         table.receive("gateway-231/online", b"0", NOW);
         table.receive("gateway-231/health", &gone.to_json(), NOW);
         table
@@ -207,12 +217,12 @@ mod tests {
     #[test]
     fn no_line_is_wider_than_the_terminal_whatever_gateways_say() {
         let mut table = table(60);
-        let report = Report {
+        let report = HealthReport {
             waiting: u64::MAX,
             version: "v".repeat(24),
             problems: vec!["ä".repeat(32); 8],
             state: "degraded".into(),
-            ..Report::default()
+            ..HealthReport::default()
         };
         table.receive(&format!("{}/online", "n".repeat(18)), b"1", NOW);
         table.receive(&format!("{}/health", "n".repeat(18)), &report.to_json(), NOW);
@@ -227,8 +237,13 @@ mod tests {
         let mut table = table(0);
         let long = "cellar-of-the-old-brewery-2";
         let problems = vec!["disk_full".into()];
-        let report =
-            Report { at: NOW, since: NOW - 9, problems, state: "degraded".into(), ..Report::default() };
+        let report = HealthReport {
+            at: NOW,
+            since: NOW - 9,
+            problems,
+            state: "degraded".into(),
+            ..HealthReport::default()
+        };
         table.receive(&format!("{long}/online"), b"1", NOW);
         table.receive(&format!("{long}/health"), &report.to_json(), NOW);
         let text = render(&table, false, NOW);
@@ -244,7 +259,7 @@ mod tests {
     fn the_denials_of_all_online_gateways_are_one_paragraph() {
         let mut table = table(2);
         let denied_and_queued = Some("meter\u{1b}/1".into());
-        let report = Report { state: "degraded".into(), denied_and_queued, ..Report::default() };
+        let report = HealthReport { state: "degraded".into(), denied_and_queued, ..HealthReport::default() };
         for (name, online) in [("a", b"0"), ("b", b"1"), ("c", b"1")] {
             table.receive(&format!("{name}/online"), online, NOW);
             table.receive(&format!("{name}/health"), &report.to_json(), NOW);
@@ -256,9 +271,9 @@ mod tests {
 
     #[test]
     fn halfway_through_an_upgrade_the_older_versions_are_named() {
-        let mut table = Table::default();
+        let mut table = FleetTable::default();
         for version in ["0.9.0", "0.10.0", "0.8.0"] {
-            let report = Report { at: NOW, version: version.into(), ..Report::default() };
+            let report = HealthReport { at: NOW, version: version.into(), ..HealthReport::default() };
             table.receive(&format!("at-{version}/online"), b"1", NOW);
             table.receive(&format!("at-{version}/health"), &report.to_json(), NOW);
         }
@@ -267,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_healthy_fleet_is_one_sentence_and_none_at_all_too() {
-        let mut table = Table::default();
+        let mut table = FleetTable::default();
         assert!(render(&table, false, NOW).starts_with("No gateway"));
         table.receive("a/online", b"1", NOW);
         assert_eq!(render(&table, false, NOW), "The only gateway is healthy.\n");
@@ -275,9 +290,9 @@ mod tests {
 
     #[test]
     fn a_ready_gateway_is_listed_for_a_failed_reload_but_for_no_other_notice() {
-        let mut table = Table::default();
+        let mut table = FleetTable::default();
         for (name, problem) in [("a", "restart_needed"), ("b", "reload_failed")] {
-            let report = Report { problems: vec![problem.into()], ..Report::default() };
+            let report = HealthReport { problems: vec![problem.into()], ..HealthReport::default() };
             table.receive(&format!("{name}/online"), b"1", NOW);
             table.receive(&format!("{name}/health"), &report.to_json(), NOW);
         }
@@ -287,13 +302,13 @@ mod tests {
 
     #[test]
     fn the_notices_of_healthy_gateways_are_counted_by_kind() {
-        let mut table = Table::default();
+        let mut table = FleetTable::default();
         for (name, problems) in [("a", "silent:x silent:y"), ("b", "disk_wear silent:x"), ("c", "")] {
             let problems = problems.split_whitespace().map(str::to_owned).collect();
             table.receive(&format!("{name}/online"), b"1", NOW);
             table.receive(
                 &format!("{name}/health"),
-                &Report { problems, ..Report::default() }.to_json(),
+                &HealthReport { problems, ..HealthReport::default() }.to_json(),
                 NOW,
             );
         }

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tidegate_bridge::io::diagnose::TEST_PAYLOAD;
 use tidegate_bridge::presence::REPORT_BYTES_MAX;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::status::OVERDUE_NAMED_MAX;
 use tidegate_model::{SharedSort, natural_order};
 
-use super::report::{DEGRADED, LEDGERS_MAX, PROBLEM_BYTES_MAX, PROBLEMS_MAX, Report};
+use super::report::{DEGRADED, HealthReport, LEDGERS_MAX, PROBLEM_BYTES_MAX, PROBLEMS_MAX};
 use crate::report::overview::problems::RELOAD_FAILED;
 
 /// Gateways that are remembered; those beyond are counted.
@@ -23,7 +23,7 @@ const NAME_BYTES_MAX: usize = 128;
 /// Bytes of a version.
 const VERSION_BYTES_MAX: usize = 24;
 /// The most counters of one ledger.
-const TERMS_MAX: usize = 32;
+const LEDGER_COUNTERS_MAX: usize = 32;
 
 /// The state of a gateway, ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -53,16 +53,16 @@ impl GatewayState {
 
 /// The state of one gateway.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Gateway {
+pub struct GatewayEntry {
     /// The value of the gateway's `online` topic. `None`: unknown.
     online: Option<bool>,
     /// When `online` was seen to change, in seconds since 1970.
     changed: Option<u64>,
     /// The gateway's last report.
-    pub report: Option<Report>,
+    pub report: Option<HealthReport>,
 }
 
-impl Gateway {
+impl GatewayEntry {
     /// Combines `online` and the report.
     pub fn state(&self) -> GatewayState {
         match (self.online, &self.report) {
@@ -102,39 +102,39 @@ impl Gateway {
 
 /// All gateways by name.
 #[derive(Clone, Debug, Default)]
-pub struct Table {
-    gateways: BTreeMap<Box<str>, Gateway>,
+pub struct FleetTable {
+    gateways: BTreeMap<Box<str>, GatewayEntry>,
     left_out: u64,
 }
 
-impl Table {
+impl FleetTable {
     /// Applies a message on `GATEWAY/online` or `GATEWAY/health`. `now` is in seconds since 1970.
     pub fn receive(&mut self, topic: &str, payload: &[u8], now: u64) {
         // Ignore the test messages that `tidegate bridge test` publishes to these topics.
         if payload == TEST_PAYLOAD {
             return;
         }
-        let Some((name, about)) = topic.rsplit_once('/') else { return };
+        let Some((name, last_level)) = topic.rsplit_once('/') else { return };
         let name = plain(name, NAME_BYTES_MAX);
         if !self.gateways.contains_key(&name) && self.gateways.len() >= GATEWAYS_MAX {
             self.left_out += 1;
             return;
         }
         let gateway = self.gateways.entry(name.clone()).or_default();
-        match about {
+        match last_level {
             "online" => gateway.receive_online(payload, now),
             "health" => gateway.report = read(payload),
             _ => {}
         }
-        if *gateway == Gateway::default() {
+        if *gateway == GatewayEntry::default() {
             self.gateways.remove(&name);
         }
     }
 
     /// All gateways, the worst state first, and within a state the one that entered it earliest.
-    pub fn worst_first(&self) -> Vec<(&str, &Gateway)> {
+    pub fn worst_first(&self) -> Vec<(&str, &GatewayEntry)> {
         let mut all: Vec<_> = self.gateways.iter().map(|(name, gateway)| (&**name, gateway)).collect();
-        let rank = |gateway: &Gateway| {
+        let rank = |gateway: &GatewayEntry| {
             (gateway.state(), !gateway.needs_attention(), gateway.since().unwrap_or(u64::MAX))
         };
         all.shared_sort_by(|a, b| rank(a.1).cmp(&rank(b.1)).then_with(|| natural_order(a.0, b.0)));
@@ -157,7 +157,7 @@ impl Table {
     }
 }
 
-impl Gateway {
+impl GatewayEntry {
     fn receive_online(&mut self, payload: &[u8], now: u64) {
         let online = match payload {
             b"1" => Some(true),
@@ -176,12 +176,12 @@ impl Gateway {
 }
 
 /// Parses a report, and truncates and sanitizes its texts. `None`: the payload is too long or malformed.
-fn read(payload: &[u8]) -> Option<Report> {
+fn read(payload: &[u8]) -> Option<HealthReport> {
     // Reject oversized payloads, and JSON arrays, which serde would accept for a struct.
     if payload.len() > REPORT_BYTES_MAX || !payload.trim_ascii_start().starts_with(b"{") {
         return None;
     }
-    let mut report: Report = serde_json::from_slice(payload).ok()?;
+    let mut report: HealthReport = serde_json::from_slice(payload).ok()?;
     report.problems.truncate(PROBLEMS_MAX);
     for problem in &mut report.problems {
         *problem = plain(problem, PROBLEM_BYTES_MAX).into_string();
@@ -195,8 +195,11 @@ fn read(payload: &[u8]) -> Option<Report> {
         .take(OVERDUE_NAMED_MAX)
         .map(|name| plain(name, NAME_BYTES_MAX).into_string())
         .collect();
-    let ledgers = report.bridges.iter().take(LEDGERS_MAX + 1).map(|(bridge, terms)| {
-        (shown(bridge), terms.iter().take(TERMS_MAX).map(|(term, count)| (shown(term), *count)).collect())
+    let ledgers = report.bridges.iter().take(LEDGERS_MAX + 1).map(|(bridge, counters)| {
+        (
+            shown(bridge),
+            counters.iter().take(LEDGER_COUNTERS_MAX).map(|(term, count)| (shown(term), *count)).collect(),
+        )
     });
     report.bridges = ledgers.collect();
     let data = report.data_kb.iter().take(LEDGERS_MAX + 1).map(|(bridge, data)| (shown(bridge), *data));
@@ -211,12 +214,12 @@ mod tests {
     use super::*;
 
     fn report(at: u64, state: &str) -> Vec<u8> {
-        Report { at, since: at, every_s: 900, state: state.into(), ..Report::default() }.to_json()
+        HealthReport { at, since: at, every_s: 900, state: state.into(), ..HealthReport::default() }.to_json()
     }
 
     #[test]
     fn the_worst_come_first_and_of_those_the_ones_that_are_so_for_longest() {
-        let mut table = Table::default();
+        let mut table = FleetTable::default();
         for (name, online, at, state) in
             [("a", "1", 5, "ready"), ("b", "1", 9, DEGRADED), ("c", "0", 8, "ready"), ("d", "0", 7, DEGRADED)]
         {
@@ -231,10 +234,10 @@ mod tests {
 
     #[test]
     fn a_gateway_is_away_in_any_case_since_its_next_report_was_due_or_since_its_end_was_heard() {
-        let mut table = Table::default();
+        let mut table = FleetTable::default();
         table.receive("g/health", &report(1000, "ready"), 1000);
         table.receive("g/online", b"0", 5000);
-        let away = |table: &Table, now| table.worst_first()[0].1.offline_secs_at_least(now);
+        let away = |table: &FleetTable, now| table.worst_first()[0].1.offline_secs_at_least(now);
         assert_eq!((away(&table, 1100), away(&table, 2000)), (Some(0), Some(100)));
         table.receive("g/online", b"1", 6000);
         assert_eq!(away(&table, 6000), None);
@@ -245,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_gateway_whose_topics_are_emptied_is_forgotten() {
-        let mut table = Table::default();
+        let mut table = FleetTable::default();
         table.receive("g/online", b"1", 0);
         table.receive("g/health", &report(1, "ready"), 0);
         table.receive("g/online", b"", 0);
@@ -256,7 +259,7 @@ mod tests {
 
     #[test]
     fn hostile_values_stay_short_texts_and_take_bounded_room() {
-        let mut table = Table::default();
+        let mut table = FleetTable::default();
         let problems: Vec<_> = (30..50).map(|count| "x\n".repeat(count)).collect();
         let evil = serde_json::json!({
             "version": "\u{1b}[2J".repeat(40), "state": "<b>", "problems": problems,

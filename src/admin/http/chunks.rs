@@ -14,9 +14,9 @@ use tokio::sync::mpsc;
 /// How often a stream on which nothing passes checks its reader's rights.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-struct Chunks(mpsc::Receiver<Bytes>);
+struct ChannelBody(mpsc::Receiver<Bytes>);
 
-impl HttpBody for Chunks {
+impl HttpBody for ChannelBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -30,13 +30,13 @@ impl HttpBody for Chunks {
 
 /// Sends what comes through the channel. The channel is closed when the reader has left.
 pub(crate) fn body(chunks: mpsc::Receiver<Bytes>) -> Body {
-    Body::new(Chunks(chunks))
+    Body::new(ChannelBody(chunks))
 }
 
 /// Frames that have passed the check, or the error that breaks the connection off.
-struct Checked(mpsc::Receiver<Result<Frame<Bytes>, axum::Error>>);
+struct AuthorizedBody(mpsc::Receiver<Result<Frame<Bytes>, axum::Error>>);
 
-impl HttpBody for Checked {
+impl HttpBody for AuthorizedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -77,7 +77,7 @@ where
             }
         }
     });
-    Body::new(Checked(frames))
+    Body::new(AuthorizedBody(frames))
 }
 
 /// A response of server-sent events from a channel. Without `x-accel-buffering`, nginx would buffer them.

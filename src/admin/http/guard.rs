@@ -39,18 +39,18 @@ const IDLE_GRACE: Duration = Duration::from_secs(2);
 
 /// A listener that admits [`CONNECTIONS_MAX`] connections at a time.
 #[derive(Debug)]
-pub(crate) struct Capped<L: Listener> {
+pub(crate) struct CappedListener<L: Listener> {
     listener: L,
     /// Gives the host of a peer. `None`: no connection is evicted.
     host_of: Option<fn(&L::Addr) -> IpAddr>,
     /// The connections that may be evicted, with their hosts.
-    open: Vec<(IpAddr, Weak<Mutex<Activity>>)>,
+    open: Vec<(IpAddr, Weak<Mutex<ConnectionActivity>>)>,
     permits: Arc<Semaphore>,
     exchange_timeout: Duration,
     request_bytes_max: usize,
 }
 
-impl<L: Listener> Capped<L> {
+impl<L: Listener> CappedListener<L> {
     /// Admits connections of `listener`.
     pub(crate) fn new(listener: L) -> Self {
         Self::with(listener, CONNECTIONS_MAX, Duration::from_millis(EXCHANGE_MILLIS_MAX))
@@ -114,7 +114,7 @@ impl<L: Listener> Capped<L> {
 
 /// What a listener knows of one of its connections.
 #[derive(Debug)]
-struct Activity {
+struct ConnectionActivity {
     /// When the connection was accepted, or last written to.
     since: Instant,
     /// Whether the peer has not yet sent a byte of a request.
@@ -124,19 +124,19 @@ struct Activity {
     waker: Waker,
 }
 
-fn lock(activity: &Mutex<Activity>) -> MutexGuard<'_, Activity> {
+fn lock(activity: &Mutex<ConnectionActivity>) -> MutexGuard<'_, ConnectionActivity> {
     // Ignore a poisoned lock: each field is valid on its own.
     activity.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl<L: Listener> Listener for Capped<L> {
-    type Io = Guarded<L::Io>;
+impl<L: Listener> Listener for CappedListener<L> {
+    type Io = GuardedStream<L::Io>;
     type Addr = L::Addr;
 
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
         let (io, address) = self.listener.accept().await;
         let permit = self.permit().await;
-        let guarded = Guarded::new(io, self.exchange_timeout, self.request_bytes_max, permit);
+        let guarded = GuardedStream::new(io, self.exchange_timeout, self.request_bytes_max, permit);
         if let Some(host_of) = self.host_of {
             self.open.push((host_of(&address), Arc::downgrade(&guarded.activity)));
         }
@@ -150,17 +150,17 @@ impl<L: Listener> Listener for Capped<L> {
 
 /// A byte stream with the bounds of one connection.
 #[derive(Debug)]
-pub(crate) struct Guarded<S> {
+pub(crate) struct GuardedStream<S> {
     io: S,
     exchange_timeout: Duration,
     deadline: Pin<Box<Sleep>>,
-    unanswered_bytes: usize,
+    request_bytes: usize,
     request_bytes_max: usize,
-    activity: Arc<Mutex<Activity>>,
+    activity: Arc<Mutex<ConnectionActivity>>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl<S> Guarded<S> {
+impl<S> GuardedStream<S> {
     fn new(
         io: S,
         exchange_timeout: Duration,
@@ -169,13 +169,14 @@ impl<S> Guarded<S> {
     ) -> Self {
         let deadline = Box::pin(tokio::time::sleep(exchange_timeout));
         let waker = Waker::noop().clone();
-        let activity = Activity { since: Instant::now(), is_silent: true, is_evicted: false, waker };
+        let activity =
+            ConnectionActivity { since: Instant::now(), is_silent: true, is_evicted: false, waker };
         let activity = Arc::new(Mutex::new(activity));
         Self {
             io,
             exchange_timeout,
             deadline,
-            unanswered_bytes: 0,
+            request_bytes: 0,
             request_bytes_max,
             activity,
             _permit: permit,
@@ -194,16 +195,16 @@ impl<S> Guarded<S> {
         }
     }
 
-    fn answered(&mut self, written: usize) {
+    fn on_written(&mut self, written: usize) {
         if written > 0 {
-            self.unanswered_bytes = 0;
+            self.request_bytes = 0;
             lock(&self.activity).since = Instant::now();
             self.deadline.as_mut().reset(Instant::now() + self.exchange_timeout);
         }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for GuardedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -212,11 +213,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
         self.check_deadline(context)?;
         let before = buffer.filled().len();
         std::task::ready!(Pin::new(&mut self.io).poll_read(context, buffer))?;
-        self.unanswered_bytes += buffer.filled().len() - before;
-        if self.unanswered_bytes > 0 {
+        self.request_bytes += buffer.filled().len() - before;
+        if self.request_bytes > 0 {
             lock(&self.activity).is_silent = false;
         }
-        if self.unanswered_bytes > self.request_bytes_max {
+        if self.request_bytes > self.request_bytes_max {
             // Undo the read in the buffer: `AsyncRead` must not fill it when it returns an error.
             buffer.set_filled(before);
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "the request is too large")));
@@ -225,7 +226,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for GuardedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -233,7 +234,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
     ) -> Poll<io::Result<usize>> {
         self.check_deadline(context)?;
         let written = std::task::ready!(Pin::new(&mut self.io).poll_write(context, bytes))?;
-        self.answered(written);
+        self.on_written(written);
         Poll::Ready(Ok(written))
     }
 
@@ -260,10 +261,13 @@ mod tests {
         runtime.block_on(async { tokio::time::timeout(Duration::from_secs(20), test).await.unwrap() });
     }
 
-    async fn capped(connections_max: usize, exchange_ms: u64) -> (Capped<TcpListener>, std::net::SocketAddr) {
+    async fn capped(
+        connections_max: usize,
+        exchange_ms: u64,
+    ) -> (CappedListener<TcpListener>, std::net::SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        (Capped::with(listener, connections_max, Duration::from_millis(exchange_ms)), address)
+        (CappedListener::with(listener, connections_max, Duration::from_millis(exchange_ms)), address)
     }
 
     #[test]

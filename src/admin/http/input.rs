@@ -13,9 +13,9 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{Response, Result};
 use serde::de::IgnoredAny;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 
-use super::authorize::refuse;
+use super::authorize::reject;
 
 /// The largest JSON body, which is also the limit of the handlers.
 const BODY_BYTES_MAX: usize = 2 << 20;
@@ -27,38 +27,41 @@ const CONDITIONS: [&str; 6] = ["filter", "topic", "where", "since", "until", "co
 type Names = &'static [&'static str];
 
 /// The routes that change something and take input. A `*` stands for one segment of the path.
-const INPUTS: [(&str, Input); 18] = [
-    ("POST /api/v1/login", Input::fields(&["key", "user", "password"])),
-    ("DELETE /api/v1/clients/*", Input::parameters(&["seen"])),
-    ("POST /api/v1/queues/*/move", Input::fields(&["to", "seen"]).selects_with("/queues/matching/move")),
-    ("POST /api/v1/queues/*/purge", Input::fields(&["name", "seen"]).selects_with("/queues/matching/purge")),
-    ("POST /api/v1/queues/*/import", Input { has_lines: true, ..Input::NONE }),
-    ("POST /api/v1/bridges/*/grant", Input::parameters(&["bytes"])),
-    ("DELETE /api/v1/retained", Input::parameters(&["topic"])),
-    ("DELETE /api/v1/retained/matching", Input::parameters(&["filter", "after"])),
-    ("POST /api/v1/retained/resend", Input::parameters(&["bridge"])),
-    ("POST /api/v1/publish", Input::fields(&["topic", "text", "retain"])),
-    ("PUT /api/v1/users/*", Input::fields(&["password"])),
+const INPUTS: [(&str, RouteInput); 18] = [
+    ("POST /api/v1/login", RouteInput::fields(&["key", "user", "password"])),
+    ("DELETE /api/v1/clients/*", RouteInput::parameters(&["seen"])),
+    ("POST /api/v1/queues/*/move", RouteInput::fields(&["to", "seen"]).selects_with("/queues/matching/move")),
+    (
+        "POST /api/v1/queues/*/purge",
+        RouteInput::fields(&["name", "seen"]).selects_with("/queues/matching/purge"),
+    ),
+    ("POST /api/v1/queues/*/import", RouteInput { has_lines: true, ..RouteInput::NONE }),
+    ("POST /api/v1/bridges/*/grant", RouteInput::parameters(&["bytes"])),
+    ("DELETE /api/v1/retained", RouteInput::parameters(&["topic"])),
+    ("DELETE /api/v1/retained/matching", RouteInput::parameters(&["filter", "after"])),
+    ("POST /api/v1/retained/resend", RouteInput::parameters(&["bridge"])),
+    ("POST /api/v1/publish", RouteInput::fields(&["topic", "text", "retain"])),
+    ("PUT /api/v1/users/*", RouteInput::fields(&["password"])),
     (
         "POST /queues/matching/purge",
-        Input::parameters(&[
+        RouteInput::parameters(&[
             "queue", "filter", "where", "since", "until", "from", "end", "count", "snapshot",
         ]),
     ),
     (
         "POST /queues/matching/move",
-        Input::parameters(&["queue", "to", "filter", "where", "since", "until", "from", "end", "count"]),
+        RouteInput::parameters(&["queue", "to", "filter", "where", "since", "until", "from", "end", "count"]),
     ),
-    ("POST /queues/delete", Input::parameters(&["queue"]).selects_with("/queues/matching/purge")),
-    ("POST /queues/retry", Input::parameters(&["queue"])),
-    ("POST /transactions/commit", Input::parameters(&["xid"])),
-    ("POST /transactions/rollback", Input::parameters(&["xid"])),
-    ("POST /store/backup", Input::parameters(&["to", "folder"])),
+    ("POST /queues/delete", RouteInput::parameters(&["queue"]).selects_with("/queues/matching/purge")),
+    ("POST /queues/retry", RouteInput::parameters(&["queue"])),
+    ("POST /transactions/commit", RouteInput::parameters(&["xid"])),
+    ("POST /transactions/rollback", RouteInput::parameters(&["xid"])),
+    ("POST /store/backup", RouteInput::parameters(&["to", "folder"])),
 ];
 
 /// The input that a route uses.
 #[derive(Clone, Copy, Debug)]
-struct Input {
+struct RouteInput {
     /// The parameters of the query.
     parameters: Names,
     /// The fields of a JSON body.
@@ -81,34 +84,34 @@ enum InputError {
 }
 
 /// Rejects a changing request with input that its route would ignore.
-pub(crate) async fn refuse_unused(request: Request, next: Next) -> Result<Response> {
+pub(crate) async fn reject_unused(request: Request, next: Next) -> Result<Response> {
     if request.method().is_safe() {
         return Ok(next.run(request).await);
     }
     let (mut head, body) = request.into_parts();
-    let input = Input::of(head.method.as_str(), head.uri.path());
+    let input = RouteInput::of(head.method.as_str(), head.uri.path());
 
     let Query(parameters) = Query::<Vec<(String, String)>>::try_from_uri(&head.uri)?;
     if let Some((name, _)) = parameters.into_iter().find(|(name, _)| !input.parameters.contains(&&**name)) {
-        return Err(input.refusal(&head, &InputError::Parameter(name)).into());
+        return Err(input.rejection(&head, &InputError::Parameter(name)).into());
     }
     if input.has_lines {
         return Ok(next.run(Request::from_parts(head, body)).await);
     }
 
     let body = to_bytes(body, BODY_BYTES_MAX).await.map_err(|error| {
-        refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", format!("the body cannot be read: {error}"))
+        reject(StatusCode::PAYLOAD_TOO_LARGE, "too_large", format!("the body cannot be read: {error}"))
     })?;
     // Treat an empty or `null` body as `{}`: some client libraries encode a missing body as `null`.
     let body = if matches!(body.trim_ascii(), b"" | b"null") { "{}".into() } else { body };
-    input.check_fields(&body).map_err(|error| input.refusal(&head, &error))?;
+    input.check_fields(&body).map_err(|error| input.rejection(&head, &error))?;
 
     // Set the content type to JSON: `curl -d` declares a form, and a handler would skip such a body.
     head.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(next.run(Request::from_parts(head, Body::from(body))).await)
 }
 
-impl Input {
+impl RouteInput {
     const NONE: Self = Self { parameters: &[], fields: &[], has_lines: false, selective_route: None };
 
     const fn parameters(parameters: Names) -> Self {
@@ -142,10 +145,10 @@ impl Input {
         }
     }
 
-    fn refusal(&self, head: &Parts, error: &InputError) -> Response {
+    fn rejection(&self, head: &Parts, error: &InputError) -> Response {
         let path = plain(head.uri.path(), NAME_BYTES_MAX);
         let text = format!("{} {path} {error}, so nothing was changed: {}", head.method, self.remedy(error));
-        refuse(StatusCode::BAD_REQUEST, "unknown_input", text)
+        reject(StatusCode::BAD_REQUEST, "unknown_input", text)
     }
 
     /// What to write instead.
@@ -189,7 +192,7 @@ mod tests {
             ("PUT", "/queues/matching/purge"),
             ("POST", "/queues/matching/purge/x"),
         ] {
-            let input = Input::of(method, path);
+            let input = RouteInput::of(method, path);
             assert!(input.parameters.is_empty() && !input.has_lines, "{method} {path}");
             assert!(input.check_fields(b"{}").is_ok() && input.check_fields(b"{\"queue\":1}").is_err());
         }
@@ -197,7 +200,7 @@ mod tests {
 
     #[test]
     fn only_an_object_is_a_body() {
-        let input = Input::of("PUT", "/api/v1/users/pump");
+        let input = RouteInput::of("PUT", "/api/v1/users/pump");
         for body in ["password=new", "[\"new\"]", "\"new\"", "0", "{} {\"password\":\"new\"}"] {
             assert!(matches!(input.check_fields(body.as_bytes()), Err(InputError::Body)), "{body}");
         }

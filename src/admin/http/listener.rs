@@ -22,13 +22,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
-use super::guard::Capped;
+use super::guard::CappedListener;
 
 /// The first byte of a TLS connection: the record type of a handshake.
 const HANDSHAKE: u8 = 0x16;
 
 /// The source of the TLS configuration. It is read for each connection, because certificates are renewed.
-pub trait Certificate: fmt::Debug + Send + Sync {
+pub trait CertificateSource: fmt::Debug + Send + Sync {
     /// The configuration in force.
     fn current(&self) -> Arc<ServerConfig>;
 }
@@ -37,12 +37,12 @@ pub trait Certificate: fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) struct HttpListener {
     pub listener: TcpListener,
-    pub certificate: Option<Arc<dyn Certificate>>,
+    pub certificate: Option<Arc<dyn CertificateSource>>,
 }
 
 /// Where a request comes from.
 #[derive(Clone, Debug)]
-pub struct Peer {
+pub struct HttpPeer {
     /// The peer's address.
     pub address: SocketAddr,
     /// Whether the listener serves TLS.
@@ -51,7 +51,7 @@ pub struct Peer {
     is_plain: Arc<AtomicBool>,
 }
 
-impl Peer {
+impl HttpPeer {
     /// The peer of a request; `None` on the Unix socket.
     pub fn of(request: &Request) -> Option<&Self> {
         request.extensions().get::<ConnectInfo<Self>>().map(|ConnectInfo(peer)| peer)
@@ -73,34 +73,35 @@ impl Peer {
     }
 }
 
-impl Connected<IncomingStream<'_, Capped<HttpListener>>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Capped<HttpListener>>) -> Self {
+impl Connected<IncomingStream<'_, CappedListener<HttpListener>>> for HttpPeer {
+    fn connect_info(stream: IncomingStream<'_, CappedListener<HttpListener>>) -> Self {
         stream.remote_addr().clone()
     }
 }
 
 impl Listener for HttpListener {
-    type Io = Stream;
-    type Addr = Peer;
+    type Io = HttpStream;
+    type Addr = HttpPeer;
 
-    async fn accept(&mut self) -> (Stream, Peer) {
+    async fn accept(&mut self) -> (HttpStream, HttpPeer) {
         let (stream, address) = Listener::accept(&mut self.listener).await;
         let is_plain = Arc::<AtomicBool>::default();
-        let peer = Peer { address, is_secure: self.certificate.is_some(), is_plain: Arc::clone(&is_plain) };
+        let peer =
+            HttpPeer { address, is_secure: self.certificate.is_some(), is_plain: Arc::clone(&is_plain) };
         let stream = match &self.certificate {
-            Some(certificate) => Stream::Undetected(stream, certificate.current(), is_plain),
-            None => Stream::Plain(stream),
+            Some(certificate) => HttpStream::Undetected(stream, certificate.current(), is_plain),
+            None => HttpStream::Plain(stream),
         };
         (stream, peer)
     }
 
-    fn local_addr(&self) -> io::Result<Peer> {
+    fn local_addr(&self) -> io::Result<HttpPeer> {
         let address = self.listener.local_addr()?;
-        Ok(Peer { address, is_secure: self.certificate.is_some(), is_plain: Arc::default() })
+        Ok(HttpPeer { address, is_secure: self.certificate.is_some(), is_plain: Arc::default() })
     }
 }
 
-pub(crate) enum Stream {
+pub(crate) enum HttpStream {
     Plain(TcpStream),
     /// Waits for the first byte, which shows whether the peer uses TLS.
     Undetected(TcpStream, Arc<ServerConfig>, Arc<AtomicBool>),
@@ -111,7 +112,7 @@ pub(crate) enum Stream {
     Failed,
 }
 
-impl Stream {
+impl HttpStream {
     /// Drives the detection of TLS and the handshake, until the stream is `Plain` or `Secure`.
     fn poll_established(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
@@ -142,8 +143,8 @@ impl Stream {
                     }
                 },
                 Self::Failed => return Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
-                settled @ (Self::Plain(_) | Self::Secure(_)) => {
-                    *self = settled;
+                established @ (Self::Plain(_) | Self::Secure(_)) => {
+                    *self = established;
                     return Poll::Ready(Ok(()));
                 }
             };
@@ -151,7 +152,7 @@ impl Stream {
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for HttpStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -166,7 +167,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for HttpStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -200,7 +201,7 @@ impl AsyncWrite for Stream {
 
 /// Redirects plain requests on a TLS port to `https://`.
 pub(crate) async fn redirect_to_tls(request: Request, next: Next) -> Response {
-    if !Peer::of(&request).is_some_and(|peer| peer.is_plain.load(Ordering::Relaxed)) {
+    if !HttpPeer::of(&request).is_some_and(|peer| peer.is_plain.load(Ordering::Relaxed)) {
         return next.run(request).await;
     }
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();

@@ -16,14 +16,14 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tidegate_access::logins::address_key;
-use tidegate_access::roles::{Operators, Role};
-use tidegate_access::{AddressKey, Denied, Login, Method};
-use tidegate_model::refusals::text::plain;
+use tidegate_access::roles::{Role, WebUiUsers};
+use tidegate_access::{AddressKey, AuthMethod, Login, LoginDenial};
+use tidegate_model::rejections::text::plain;
 use tracing::info;
 
-use super::authorize::{Authorizer, cookie, cookie_name, refuse, with_address};
-use super::listener::Peer;
-use super::sessions::{KEY_MILLIS, LoginEnding, SESSION_MILLIS, WebUser, parse_secret, secret_to_hex};
+use super::authorize::{Authorizer, cookie, cookie_name, reject, with_address};
+use super::listener::HttpPeer;
+use super::sessions::{KEY_MILLIS, LoginEndReason, SESSION_MILLIS, WebUser, parse_secret, secret_to_hex};
 
 /// The length at which a name is truncated in the log.
 const NAME_BYTES_MAX: usize = 64;
@@ -31,7 +31,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// A key as `tidegate open` gets it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Opened {
+pub struct OneTimeLoginKey {
     /// The one-time login key: 64 hexadecimal digits.
     pub key: String,
     /// Seconds until the key expires.
@@ -41,7 +41,7 @@ pub struct Opened {
 }
 
 /// Where a request comes from; `None`: the Unix socket.
-type RemotePeer = Option<Extension<ConnectInfo<Peer>>>;
+type RemotePeer = Option<Extension<ConnectInfo<HttpPeer>>>;
 
 /// For the Unix socket: `POST /api/v1/open` gives a key.
 pub(crate) fn socket_routes(authorizer: Authorizer) -> Router {
@@ -62,7 +62,7 @@ pub(crate) fn random<const BYTES: usize>() -> Option<[u8; BYTES]> {
 }
 
 pub(crate) fn no_random() -> Response {
-    refuse(StatusCode::SERVICE_UNAVAILABLE, "no_random", "the system's random number generator failed")
+    reject(StatusCode::SERVICE_UNAVAILABLE, "no_random", "the system's random number generator failed")
 }
 
 async fn open(State(authorizer): State<Authorizer>) -> Response {
@@ -70,11 +70,12 @@ async fn open(State(authorizer): State<Authorizer>) -> Response {
     let who = WebUser { name: "an operator in a browser".into(), role: Role::Operator, password: None };
     authorizer.sessions().add_key(key, who, authorizer.now());
     let url = authorizer.url().map(str::to_owned);
-    Json(Opened { key: secret_to_hex(&key), good_for_s: KEY_MILLIS / 1000, url }).into_response()
+    Json(OneTimeLoginKey { key: secret_to_hex(&key), good_for_s: KEY_MILLIS / 1000, url }).into_response()
 }
 
 async fn whoami(State(authorizer): State<Authorizer>, headers: HeaderMap) -> Response {
-    let (name, rights) = authorizer.who(&headers).await.map(|who| (who.name.to_string(), who.role)).unzip();
+    let (name, rights) =
+        authorizer.authenticated_user(&headers).await.map(|who| (who.name.to_string(), who.role)).unzip();
     let passwords = match authorizer.broker() {
         Some(broker) => match broker.operators().await {
             Ok(operators) => operators.takes_passwords(),
@@ -82,14 +83,15 @@ async fn whoami(State(authorizer): State<Authorizer>, headers: HeaderMap) -> Res
         },
         None => false,
     };
-    let ended = cookie(&headers).and_then(|secret| authorizer.sessions().ending(&secret, authorizer.now()));
+    let ended =
+        cookie(&headers).and_then(|secret| authorizer.sessions().end_reason(&secret, authorizer.now()));
     Json(json!({ "api": 1, "name": name, "rights": rights, "passwords": passwords, "ended": ended }))
         .into_response()
 }
 
 /// A key, or a user with a password.
 #[derive(Deserialize)]
-struct Presented {
+struct LoginBody {
     key: Option<String>,
     user: Option<String>,
     password: Option<String>,
@@ -99,25 +101,25 @@ async fn login(
     State(authorizer): State<Authorizer>,
     from: RemotePeer,
     headers: HeaderMap,
-    Json(credentials): Json<Presented>,
+    Json(credentials): Json<LoginBody>,
 ) -> axum::response::Result<Response> {
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
     let session_secret = random().ok_or_else(no_random)?;
     let who = match credentials {
-        Presented { key: Some(key), user: None, password: None } => {
+        LoginBody { key: Some(key), user: None, password: None } => {
             let error = "this key is invalid or has expired: get a new one with tidegate open";
-            by_key(&authorizer, &key).ok_or_else(|| refuse(StatusCode::UNAUTHORIZED, "bad_key", error))
+            by_key(&authorizer, &key).ok_or_else(|| reject(StatusCode::UNAUTHORIZED, "bad_key", error))
         }
-        Presented { key: None, user: Some(user), password: Some(password) } => {
+        LoginBody { key: None, user: Some(user), password: Some(password) } => {
             by_password(&authorizer, user, password, peer.as_ref()).await
         }
-        _ => Err(refuse(StatusCode::BAD_REQUEST, "what", "send either a key, or a user and a password")),
+        _ => Err(reject(StatusCode::BAD_REQUEST, "what", "send either a key, or a user and a password")),
     }?;
     info!("{} has logged in to the web UI", with_address(&who.name, peer.as_ref()));
-    let answer = Json(json!({ "api": 1, "name": &*who.name, "rights": who.role }));
+    let body = Json(json!({ "api": 1, "name": &*who.name, "rights": who.role }));
     authorizer.sessions().open(session_secret, who, authorizer.now());
     let cookie = set_cookie(&secret_to_hex(&session_secret), SESSION_MILLIS / 1000, &headers, peer.as_ref());
-    Ok(([(header::SET_COOKIE, cookie)], answer).into_response())
+    Ok(([(header::SET_COOKIE, cookie)], body).into_response())
 }
 
 fn by_key(authorizer: &Authorizer, key: &str) -> Option<WebUser> {
@@ -128,11 +130,11 @@ async fn by_password(
     authorizer: &Authorizer,
     user: String,
     password: String,
-    peer: Option<&Peer>,
+    peer: Option<&HttpPeer>,
 ) -> Result<WebUser, Response> {
     let no_passwords = || {
         let error = "password login is not configured: list users in admin.operators, or get a key with tidegate open";
-        refuse(StatusCode::FORBIDDEN, "no_passwords", error)
+        reject(StatusCode::FORBIDDEN, "no_passwords", error)
     };
     let broker = authorizer.broker().ok_or_else(no_passwords)?;
     // Fetch the users and roles again at each use: a reload may happen during the password check.
@@ -149,27 +151,27 @@ async fn by_password(
     };
     let shown = with_address(&plain(&user, NAME_BYTES_MAX), peer);
     match broker.check_login(login).await {
-        Ok(identity) if identity.method == Method::Password => with_role(&operators().await?, &user)
+        Ok(identity) if identity.method == AuthMethod::Password => with_role(&operators().await?, &user)
             .ok_or_else(|| {
                 info!("{shown} has a valid password but may not use the web UI");
                 let error = "this user may not use the web UI: list it in admin.operators or admin.viewers";
-                refuse(StatusCode::FORBIDDEN, "no_rights", error)
+                reject(StatusCode::FORBIDDEN, "no_rights", error)
             }),
-        Err(Denied::TooManyFailures) => {
+        Err(LoginDenial::TooManyFailures) => {
             let error = "too many wrong passwords came from your address: wait for a minute";
-            Err(refuse(StatusCode::TOO_MANY_REQUESTS, "too_many_tries", error))
+            Err(reject(StatusCode::TOO_MANY_REQUESTS, "too_many_tries", error))
         }
-        Err(Denied::Busy) => {
+        Err(LoginDenial::Busy) => {
             let error = "too many logins are waiting for a password check: try again in a moment";
-            Err(refuse(StatusCode::SERVICE_UNAVAILABLE, "busy", error))
+            Err(reject(StatusCode::SERVICE_UNAVAILABLE, "busy", error))
         }
         Ok(_) | Err(_) => {
             // Log the user name only if it is in the password file: an unknown one may be a password in the wrong
             // field.
-            let is_known = operators().await?.stored(&user).is_some();
+            let is_known = operators().await?.password_hash(&user).is_some();
             let shown = if is_known { shown } else { with_address("somebody", peer) };
             info!("{shown} could not log in to the web UI: unknown user or wrong password");
-            Err(refuse(StatusCode::UNAUTHORIZED, "bad_login", "unknown user or wrong password"))
+            Err(reject(StatusCode::UNAUTHORIZED, "bad_login", "unknown user or wrong password"))
         }
     }
 }
@@ -178,7 +180,7 @@ async fn by_password(
 pub(crate) async fn by_header(
     authorizer: &Authorizer,
     headers: &HeaderMap,
-    peer: Option<&Peer>,
+    peer: Option<&HttpPeer>,
 ) -> Option<WebUser> {
     let (kind, sent) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     if !kind.eq_ignore_ascii_case("basic") {
@@ -191,12 +193,12 @@ pub(crate) async fn by_header(
 }
 
 /// Looks up the role of a user whose password was verified. `None`: the user has no role.
-fn with_role(operators: &Operators, user: &str) -> Option<WebUser> {
-    let password = Some(operators.stored(user)?.clone());
+fn with_role(operators: &WebUiUsers, user: &str) -> Option<WebUser> {
+    let password = Some(operators.password_hash(user)?.clone());
     Some(WebUser { name: user.into(), role: operators.role_of(user)?, password })
 }
 
-fn key_of(peer: &Peer) -> AddressKey {
+fn key_of(peer: &HttpPeer) -> AddressKey {
     match peer.address.ip().to_canonical() {
         std::net::IpAddr::V4(ip) => address_key(&ip.octets()),
         std::net::IpAddr::V6(ip) => address_key(&ip.octets()),
@@ -205,18 +207,18 @@ fn key_of(peer: &Peer) -> AddressKey {
 
 async fn logout(State(authorizer): State<Authorizer>, from: RemotePeer, headers: HeaderMap) -> Response {
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
-    if let Some(who) = authorizer.who(&headers).await {
+    if let Some(who) = authorizer.authenticated_user(&headers).await {
         info!("{} has logged out of the web UI", with_address(&who.name, peer.as_ref()));
     }
     if let Some(secret) = cookie(&headers) {
-        authorizer.sessions().close(&secret, LoginEnding::Logout);
+        authorizer.sessions().close(&secret, LoginEndReason::Logout);
     }
     ([(header::SET_COOKIE, set_cookie("", 0, &headers, peer.as_ref()))], Json(json!({ "api": 1 })))
         .into_response()
 }
 
 /// The header `Set-Cookie` for a request with these `headers`.
-fn set_cookie(value: &str, seconds: u64, headers: &HeaderMap, peer: Option<&Peer>) -> String {
+fn set_cookie(value: &str, seconds: u64, headers: &HeaderMap, peer: Option<&HttpPeer>) -> String {
     // Detect TLS from the request headers too: a proxy in front of the gateway may terminate it.
     let says_https = |name| headers.get(name).is_some_and(|value| value.as_bytes().starts_with(b"https"));
     let uses_tls =

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::Serialize;
 use subtle::ConstantTimeEq;
-use tidegate_access::password::Stored;
+use tidegate_access::password::PasswordHash;
 use tidegate_access::roles::Role;
 
 /// The most unused keys that are kept.
@@ -26,7 +26,7 @@ pub(crate) const SESSION_MILLIS: u64 = 12 * 3_600_000;
 const ENDED_MAX: usize = 128;
 
 /// 32 random bytes.
-pub type Secret = [u8; 32];
+pub type LoginSecret = [u8; 32];
 
 /// An authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,13 +36,13 @@ pub struct WebUser {
     /// Viewer or operator.
     pub role: Role,
     /// The stored form of the password that opened the session; `None`: the login used a key.
-    pub password: Option<Stored>,
+    pub password: Option<PasswordHash>,
 }
 
 /// Why a session of the web UI has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum LoginEnding {
+pub(crate) enum LoginEndReason {
     Logout,
     Expired,
     Restart,
@@ -54,22 +54,22 @@ pub(crate) enum LoginEnding {
 
 #[derive(Debug)]
 struct Entry {
-    secret: Secret,
+    secret: LoginSecret,
     who: WebUser,
     until: u64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Sessions {
+pub(crate) struct WebSessions {
     keys: Vec<Entry>,
     open: Vec<Entry>,
     /// The oldest first.
-    ended: VecDeque<(Secret, LoginEnding)>,
+    ended: VecDeque<(LoginSecret, LoginEndReason)>,
 }
 
-impl Sessions {
+impl WebSessions {
     /// Adds a key that can be redeemed once, within [`KEY_MILLIS`].
-    pub(crate) fn add_key(&mut self, secret: Secret, who: WebUser, now: u64) {
+    pub(crate) fn add_key(&mut self, secret: LoginSecret, who: WebUser, now: u64) {
         self.keys.retain(|entry| entry.until > now);
         if self.keys.len() >= KEYS_MAX {
             self.keys.remove(0);
@@ -78,18 +78,18 @@ impl Sessions {
     }
 
     /// Consumes a key and returns its user.
-    pub(crate) fn redeem(&mut self, key: &Secret, now: u64) -> Option<WebUser> {
+    pub(crate) fn redeem(&mut self, key: &LoginSecret, now: u64) -> Option<WebUser> {
         let at = find(&self.keys, key, now)?;
         Some(self.keys.remove(at).who)
     }
 
     /// Opens a session.
-    pub(crate) fn open(&mut self, secret: Secret, who: WebUser, now: u64) {
+    pub(crate) fn open(&mut self, secret: LoginSecret, who: WebUser, now: u64) {
         while let Some(at) = self.open.iter().position(|entry| entry.until <= now) {
-            self.end(at, LoginEnding::Expired);
+            self.end(at, LoginEndReason::Expired);
         }
         if self.open.len() >= SESSIONS_MAX {
-            self.end(self.to_evict(who.role), LoginEnding::Evicted);
+            self.end(self.to_evict(who.role), LoginEndReason::Evicted);
         }
         debug_assert!(self.open.len() < SESSIONS_MAX, "one eviction makes room for the new session");
         self.open.push(Entry { secret, who, until: now + SESSION_MILLIS });
@@ -104,31 +104,31 @@ impl Sessions {
     }
 
     /// The user of the unexpired session with this secret.
-    pub(crate) fn who(&self, secret: &Secret, now: u64) -> Option<&WebUser> {
+    pub(crate) fn user_of(&self, secret: &LoginSecret, now: u64) -> Option<&WebUser> {
         find(&self.open, secret, now).map(|at| &self.open[at].who)
     }
 
     /// Ends a session.
-    pub(crate) fn close(&mut self, secret: &Secret, why: LoginEnding) {
+    pub(crate) fn close(&mut self, secret: &LoginSecret, why: LoginEndReason) {
         if let Some(at) = find(&self.open, secret, 0) {
             self.end(at, why);
         }
     }
 
     /// Why the session with this secret has ended. `None`: it is open, or the reason may have been forgotten.
-    pub(crate) fn ending(&self, secret: &Secret, now: u64) -> Option<LoginEnding> {
+    pub(crate) fn end_reason(&self, secret: &LoginSecret, now: u64) -> Option<LoginEndReason> {
         if let Some(at) = find(&self.open, secret, 0) {
-            return (self.open[at].until <= now).then_some(LoginEnding::Expired);
+            return (self.open[at].until <= now).then_some(LoginEndReason::Expired);
         }
         match self.ended.iter().find(|(ended, _)| bool::from(ended.ct_eq(secret))) {
             Some((_, why)) => Some(*why),
             // Report a restart: no ended session has been forgotten yet, so this process never opened this one.
-            None if self.ended.len() < ENDED_MAX => Some(LoginEnding::Restart),
+            None if self.ended.len() < ENDED_MAX => Some(LoginEndReason::Restart),
             None => None,
         }
     }
 
-    fn end(&mut self, at: usize, why: LoginEnding) {
+    fn end(&mut self, at: usize, why: LoginEndReason) {
         debug_assert!(self.ended.len() <= ENDED_MAX, "the list of ended sessions stays within its bound");
         if self.ended.len() == ENDED_MAX {
             self.ended.pop_front();
@@ -137,17 +137,17 @@ impl Sessions {
     }
 }
 
-fn find(entries: &[Entry], secret: &Secret, now: u64) -> Option<usize> {
+fn find(entries: &[Entry], secret: &LoginSecret, now: u64) -> Option<usize> {
     entries.iter().position(|entry| bool::from(entry.secret.ct_eq(secret)) && entry.until > now)
 }
 
 /// A secret in hexadecimal digits.
-pub fn secret_to_hex(secret: &Secret) -> String {
+pub fn secret_to_hex(secret: &LoginSecret) -> String {
     HEXLOWER_PERMISSIVE.encode(secret)
 }
 
 /// Parses a secret from 64 hexadecimal digits.
-pub fn parse_secret(text: &str) -> Option<Secret> {
+pub fn parse_secret(text: &str) -> Option<LoginSecret> {
     HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
@@ -161,51 +161,51 @@ mod tests {
 
     #[test]
     fn a_key_is_good_once_and_a_session_lasts_for_a_while() {
-        let mut sessions = Sessions::default();
+        let mut sessions = WebSessions::default();
         sessions.add_key([1; 32], ann(), 0);
         assert_eq!(sessions.redeem(&[2; 32], 1), None);
         assert_eq!(sessions.redeem(&[1; 32], 1), Some(ann()));
         assert_eq!(sessions.redeem(&[1; 32], 2), None, "it is used up");
         sessions.open([9; 32], ann(), 1);
-        assert_eq!(sessions.who(&[9; 32], SESSION_MILLIS), Some(&ann()));
-        assert_eq!(sessions.who(&[9; 32], SESSION_MILLIS + 1), None);
+        assert_eq!(sessions.user_of(&[9; 32], SESSION_MILLIS), Some(&ann()));
+        assert_eq!(sessions.user_of(&[9; 32], SESSION_MILLIS + 1), None);
         sessions.add_key([3; 32], ann(), 10);
         assert_eq!(sessions.redeem(&[3; 32], 10 + KEY_MILLIS), None, "too late");
     }
 
     #[test]
     fn a_session_ends_when_it_is_told_to_and_the_oldest_makes_room() {
-        let mut sessions = Sessions::default();
+        let mut sessions = WebSessions::default();
         for n in 0..=SESSIONS_MAX as u8 {
             sessions.open([n; 32], ann(), 0);
         }
-        assert_eq!((sessions.who(&[0; 32], 1), sessions.open.len()), (None, SESSIONS_MAX));
-        assert!(sessions.who(&[1; 32], 1).is_some());
-        sessions.close(&[1; 32], LoginEnding::Logout);
-        assert_eq!(sessions.who(&[1; 32], 1), None);
+        assert_eq!((sessions.user_of(&[0; 32], 1), sessions.open.len()), (None, SESSIONS_MAX));
+        assert!(sessions.user_of(&[1; 32], 1).is_some());
+        sessions.close(&[1; 32], LoginEndReason::Logout);
+        assert_eq!(sessions.user_of(&[1; 32], 1), None);
     }
 
     #[test]
     fn a_session_that_has_ended_has_its_true_reason_or_none() {
-        use LoginEnding::{Evicted, Expired, NewPassword, Restart};
-        let mut sessions = Sessions::default();
+        use LoginEndReason::{Evicted, Expired, NewPassword, Restart};
+        let mut sessions = WebSessions::default();
         for n in 0..=SESSIONS_MAX as u8 {
             sessions.open([n; 32], ann(), 0);
         }
         sessions.close(&[1; 32], NewPassword);
-        let reasons = [0, 1, 2, 255].map(|n| sessions.ending(&[n; 32], 1));
+        let reasons = [0, 1, 2, 255].map(|n| sessions.end_reason(&[n; 32], 1));
         assert_eq!(reasons, [Some(Evicted), Some(NewPassword), None, Some(Restart)]);
-        assert_eq!(sessions.ending(&[2; 32], SESSION_MILLIS), Some(Expired));
+        assert_eq!(sessions.end_reason(&[2; 32], SESSION_MILLIS), Some(Expired));
 
         for n in 40..250 {
             sessions.open([n; 32], ann(), 0);
         }
-        assert_eq!((sessions.ending(&[0; 32], 1), sessions.ended.len()), (None, ENDED_MAX));
+        assert_eq!((sessions.end_reason(&[0; 32], 1), sessions.ended.len()), (None, ENDED_MAX));
     }
 
     #[test]
     fn a_secret_is_read_as_it_was_written() {
-        let secret: Secret = std::array::from_fn(|n| n as u8 * 8);
+        let secret: LoginSecret = std::array::from_fn(|n| n as u8 * 8);
         assert_eq!(parse_secret(&secret_to_hex(&secret)), Some(secret));
         for wrong in ["", "ab", &"g".repeat(64), &"é".repeat(32)] {
             assert_eq!(parse_secret(wrong), None);
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn the_logins_of_one_viewer_end_only_its_own_sessions() {
         let viewer = |name: &str| WebUser { name: name.into(), role: Role::Viewer, password: None };
-        let mut sessions = Sessions::default();
+        let mut sessions = WebSessions::default();
         for n in 0..20 {
             sessions.open([n; 32], ann(), 0);
         }
@@ -223,7 +223,7 @@ mod tests {
         for n in 21..200 {
             sessions.open([n; 32], viewer("bob"), 0);
         }
-        assert!((0..=20).chain([199]).all(|n| sessions.who(&[n; 32], 1).is_some()));
+        assert!((0..=20).chain([199]).all(|n| sessions.user_of(&[n; 32], 1).is_some()));
         assert_eq!(sessions.open.len(), SESSIONS_MAX);
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
 
 /// Milliseconds that the process behind an existing socket has to accept.
-const ANSWER_MILLIS_MAX: u64 = 1000;
+const CONNECT_MILLIS_MAX: u64 = 1000;
 
 /// The socket's file mode: access for its owner only.
 const MODE: u32 = 0o600;
@@ -30,7 +30,7 @@ pub(crate) async fn bind(path: &Path) -> io::Result<UnixListener> {
 }
 
 async fn bind_at(path: &Path) -> io::Result<UnixListener> {
-    refuse_if_taken(path).await?;
+    check_not_taken(path).await?;
     // The socket is bound under a temporary name, restricted to its owner, and then renamed. So no other user
     // can open `path` at any moment, and a stale socket is replaced atomically.
     let temporary = temporary_path(path);
@@ -48,7 +48,7 @@ fn with_remedy(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {remedy}"))
 }
 
-async fn refuse_if_taken(path: &Path) -> io::Result<()> {
+async fn check_not_taken(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
@@ -58,7 +58,7 @@ async fn refuse_if_taken(path: &Path) -> io::Result<()> {
         Ok(_) => {}
     }
     let connect = UnixStream::connect(path);
-    let is_taken = match tokio::time::timeout(Duration::from_millis(ANSWER_MILLIS_MAX), connect).await {
+    let is_taken = match tokio::time::timeout(Duration::from_millis(CONNECT_MILLIS_MAX), connect).await {
         Ok(Err(error)) => match error.kind() {
             io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => false,
             // Look the socket up in the kernel's list: another user's socket denies access even if it is stale.

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
-use tidegate_bridge::config::kind::{Kind, dotted};
+use tidegate_bridge::config::kind::{ProtocolKind, dotted};
 use tidegate_bridge::config::rules::{Direction, RuleSet};
-use tidegate_bridge::config::{LinkConfig, Protocol, Rule};
-use tidegate_model::status::{ByCause, LinkSnapshot, Status};
+use tidegate_bridge::config::{LinkConfig, MqttVersion, Rule};
+use tidegate_model::status::{CountsByCause, LinkSnapshot, Status};
 
-use super::overview::{BridgeView, LinkView, Watch};
+use super::overview::{BridgeView, LinkView, OverviewSampler};
 
 /// The response of `GET /api/v1/bridges/NAME`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -79,7 +79,7 @@ pub struct LinkDetails {
     /// Warnings about the central broker.
     pub remarks: Vec<String>,
     /// All counters of the connection, by name, as in the status.
-    pub counters: ByCause,
+    pub counters: CountsByCause,
 }
 
 /// What the configuration says about the connection to one central broker.
@@ -156,21 +156,21 @@ pub struct LinkSetup {
 impl BridgeEnvelope {
     /// Builds the details of the bridge `name` from a status that `watch` has sampled. `None`: there is no
     /// such bridge.
-    pub fn new(name: &str, status: &Status, setups: &[LinkSetup], watch: &Watch) -> Option<Self> {
+    pub fn new(name: &str, status: &Status, setups: &[LinkSetup], sampler: &OverviewSampler) -> Option<Self> {
         let bridge = status.bridges.iter().find(|bridge| bridge.name == name)?;
         let links = || status.links.iter().filter(|link| link.bridge() == name);
         let setup = |link: &LinkSnapshot| setups.iter().find(|setup| setup.name == link.name);
         let details = |link: &LinkSnapshot| LinkDetails {
-            state: watch.link_view(link, status),
+            state: sampler.link_view(link, status),
             settings: setup(link).map(|setup| setup.settings.clone()).unwrap_or_default(),
-            history: watch.uplinks.history(link, status),
+            history: sampler.uplinks.history(link, status),
             certificates: Vec::new(),
             token_expires: link.token_expires,
             remarks: link.remarks.clone(),
             counters: link.counters.by_name(),
         };
         let bridge = BridgeDetails {
-            summary: BridgeView::new(bridge, status, watch),
+            summary: BridgeView::new(bridge, status, sampler),
             dropped_topics: bridge.dropped_topics.clone(),
             // Take the rules from any one link: all links of a bridge have the same.
             rules: links().find_map(setup).map(|setup| setup.rules.clone()).unwrap_or_default(),
@@ -186,10 +186,10 @@ impl From<&LinkConfig> for LinkSetup {
         let settings = LinkSettings {
             addresses: (0..config.addresses.len()).filter_map(|index| config.url(index)).collect(),
             protocol: match (config.kind, config.protocol) {
-                (Kind::Mqtt, Protocol::V5) => "MQTT 5.0",
-                (Kind::Mqtt, Protocol::V4) => "MQTT 3.1.1",
-                (Kind::Stomp, _) => "STOMP",
-                (Kind::Nats, _) => "NATS",
+                (ProtocolKind::Mqtt, MqttVersion::V5) => "MQTT 5.0",
+                (ProtocolKind::Mqtt, MqttVersion::V4) => "MQTT 3.1.1",
+                (ProtocolKind::Stomp, _) => "STOMP",
+                (ProtocolKind::Nats, _) => "NATS",
             },
             client_id: config.client_id.clone(),
             user: None,

@@ -1,6 +1,6 @@
 //! A log line as a terminal shows it, for `tidegate run` and `tidegate log`.
 
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::wrap::hanging;
 use tidegate_model::text::{duration, instant, without_errno};
 

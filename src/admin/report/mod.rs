@@ -7,7 +7,7 @@ pub mod bridge;
 pub mod log_line;
 pub mod metrics;
 pub mod overview;
-pub mod refused;
+pub mod rejections;
 pub mod sys_topics;
 pub mod table;
 pub mod unpack;

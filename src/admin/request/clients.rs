@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tidegate_model::refusals::Cause;
-use tidegate_model::status::{Overdue, QueueKind};
+use tidegate_model::rejections::RejectionCause;
+use tidegate_model::status::{OverdueDevices, QueueKind};
 
-use crate::report::refused::Refused;
+use crate::report::rejections::RejectionView;
 
 /// The most clients that one response lists.
 pub const CLIENTS_LISTED_MAX: usize = 1000;
@@ -14,7 +14,7 @@ pub const CLIENTS_LISTED_MAX: usize = 1000;
 /// A client that has a session, or had one lately.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Client {
+pub struct ClientSummary {
     /// Client identifier.
     pub client: String,
     /// The `client-id` header of a STOMP client, whose identifier is always assigned.
@@ -31,7 +31,7 @@ pub struct Client {
     pub link: bool,
     /// When the client's last connection ended, in milliseconds since 1970.
     pub away_since: Option<u64>,
-    /// Why the last connection ended, as in [`Connection`]; `None`: the client is connected, or the reason is
+    /// Why the last connection ended, as in [`ConnectionRecord`]; `None`: the client is connected, or the reason is
     /// not known.
     pub disconnect_reason: Option<String>,
     /// Whether the client's session has ended, so that only its history is left.
@@ -73,7 +73,7 @@ pub struct Client {
     pub keep_alive_ms: Option<u64>,
     /// When the client logged in, in milliseconds since 1970; `None`: not connected.
     pub connected_since: Option<u64>,
-    /// The QoS levels that the client has published with since the start, from the same sample as [`SentTo`].
+    /// The QoS levels that the client has published with since the start, from the same sample as [`PublishedTopic`].
     pub publish_qos: Vec<u8>,
     /// What is queued for the client in all its queues; `None`: it has no session.
     pub backlog: Option<ClientBacklog>,
@@ -82,7 +82,7 @@ pub struct Client {
     pub waits_for: Option<String>,
 }
 
-impl Client {
+impl ClientSummary {
     /// The messages that are queued for this client alone.
     pub fn queued(&self) -> u64 {
         self.backlog.map_or(self.waiting, |backlog| backlog.own)
@@ -127,7 +127,7 @@ pub struct ClientBacklog {
 /// One connection of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Connection {
+pub struct ConnectionRecord {
     /// When the login was accepted, in milliseconds since 1970.
     pub connected: u64,
     /// The client's address; `None`: this machine.
@@ -141,7 +141,7 @@ pub struct Connection {
     pub text: Option<String>,
 }
 
-impl Connection {
+impl ConnectionRecord {
     /// Whether the connection broke or timed out, instead of being closed on purpose.
     pub fn is_lost(&self) -> bool {
         matches!(self.reason.as_deref(), Some("connection_lost" | "keep_alive"))
@@ -202,7 +202,7 @@ pub struct OpenTransaction {
 /// A topic that a client has published to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SentTo {
+pub struct PublishedTopic {
     /// The topic name.
     pub topic: String,
     /// The client's messages on this topic since the start. A lower bound: when the client publishes more
@@ -219,13 +219,13 @@ pub struct SentTo {
 #[serde(default)]
 pub struct ClientDetails {
     /// The client's session, if it has one.
-    pub client: Option<Client>,
+    pub client: Option<ClientSummary>,
     /// The client's user name, also after its session has ended; `None`: anonymous, or not known.
     pub user: Option<String>,
     /// The client's last connections since the gateway started, the latest first.
-    pub connections: Vec<Connection>,
+    pub connections: Vec<ConnectionRecord>,
     /// The other clients whose user name is the requested name, the most recently active first; at most 20.
-    pub user_clients: Vec<Client>,
+    pub user_clients: Vec<ClientSummary>,
     /// The number of other clients with that user name, listed in `user_clients` or not.
     pub user_clients_total: u64,
     /// The states of all clients with that user name.
@@ -234,7 +234,7 @@ pub struct ClientDetails {
     /// learn that.
     pub is_user: Option<bool>,
     /// The clients whose IP address is the requested name, the most recently active first; at most 20.
-    pub address_clients: Vec<Client>,
+    pub address_clients: Vec<ClientSummary>,
     /// The number of clients with that address, listed in `address_clients` or not.
     pub address_clients_total: u64,
     /// The states of all clients with that address; `None`: the name is no address.
@@ -244,13 +244,13 @@ pub struct ClientDetails {
     /// The client's open transactions, the oldest first.
     pub transactions: Vec<OpenTransaction>,
     /// The topics that the client has published to recently, the latest first.
-    pub topics: Vec<SentTo>,
+    pub topics: Vec<PublishedTopic>,
     /// The ACL rules that apply to the client, in order, with file and line; `None`: there is no ACL.
     pub rules: Option<Vec<String>>,
     /// Whether access is allowed where no ACL rule matches.
     pub allowed_by_default: bool,
     /// The recent rejections of the client, user or address with the requested name.
-    pub refused: Vec<Refused>,
+    pub refused: Vec<RejectionView>,
     /// The client's will, until it is published or cancelled.
     pub will: Option<WillView>,
 }
@@ -269,13 +269,16 @@ pub struct ClientStates {
 
 impl ClientStates {
     /// Counts `members`, each an ID and whether it is connected, and the clients that the rejections keep out.
-    pub fn count<'a>(members: &BTreeMap<&str, bool>, refused: impl Iterator<Item = &'a Refused>) -> Self {
-        let is_kept_out = |refused: &&Refused| {
-            let keeps_out = Cause::of_code(&refused.cause).is_some_and(Cause::keeps_out);
-            keeps_out && refused.ended.is_none() && members.get(refused.client.as_str()) != Some(&true)
+    pub fn count<'a>(
+        members: &BTreeMap<&str, bool>,
+        rejections: impl Iterator<Item = &'a RejectionView>,
+    ) -> Self {
+        let is_kept_out = |rejection: &&RejectionView| {
+            let keeps_out = RejectionCause::of_code(&rejection.cause).is_some_and(RejectionCause::keeps_out);
+            keeps_out && rejection.ended.is_none() && members.get(rejection.client.as_str()) != Some(&true)
         };
         let rejected: BTreeSet<_> =
-            refused.filter(is_kept_out).map(|one| (one.client.as_str(), &one.address)).collect();
+            rejections.filter(is_kept_out).map(|one| (one.client.as_str(), &one.address)).collect();
         let rejected_members: BTreeSet<_> =
             rejected.iter().map(|(id, _)| *id).filter(|id| members.contains_key(id)).collect();
 
@@ -288,7 +291,7 @@ impl ClientStates {
 /// The sort order of a list of clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Sort {
+pub enum ClientSort {
     /// Largest queue first, in bytes.
     #[default]
     Waiting,
@@ -307,7 +310,7 @@ pub enum Sort {
 #[serde(default)]
 pub struct ClientListQuery {
     /// The sort order.
-    pub sort: Sort,
+    pub sort: ClientSort,
     /// Lists only clients whose identifier, `client-id` header, user name or address contains this text, ignoring case.
     pub find: String,
     /// The page size, at most [`CLIENTS_LISTED_MAX`].
@@ -341,18 +344,18 @@ impl ClientListQuery {
     }
 
     /// Whether `find` is empty or occurs in one of `texts`: a client's names and address.
-    pub fn means(&self, texts: &[Option<&str>]) -> bool {
+    pub fn matches_find(&self, texts: &[Option<&str>]) -> bool {
         let find = self.find.to_lowercase();
         find.is_empty() || texts.iter().flatten().any(|text| text.to_lowercase().contains(&find))
     }
 }
 
-/// The query parameter that asks for [`UserNames::Known`].
+/// The query parameter that asks for [`VisibleUserNames::Known`].
 pub const KNOWN_USERS_ONLY: &str = "known_users_only=true";
 
 /// Which user names a response shows. One that the gateway does not know may be a device's token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UserNames {
+pub enum VisibleUserNames {
     /// Only names that the gateway knows: for viewers, the fleet and the support bundle.
     Known,
     /// Every name that a client sent: for operators.
@@ -363,11 +366,11 @@ pub enum UserNames {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientRequest {
     /// Lists the recent rejections.
-    Refused(UserNames),
+    Rejections(VisibleUserNames),
     /// Lists a page of clients.
-    Clients(ClientListQuery, UserNames),
+    Clients(ClientListQuery, VisibleUserNames),
     /// Returns the details of the client with this name.
-    Client(String, UserNames),
+    Client(String, VisibleUserNames),
     /// Closes the client's connection and keeps its session.
     Disconnect(String),
     /// Deletes the client's session, unless more messages would end with it than the given count, which the
@@ -380,9 +383,9 @@ pub enum ClientRequest {
 #[serde(rename_all = "snake_case")]
 pub enum ClientResponse {
     /// The recent rejections, the latest first.
-    Refused(Vec<Refused>),
+    Refused(Vec<RejectionView>),
     /// One page of clients, in the requested order.
-    Clients(Vec<Client>),
+    Clients(Vec<ClientSummary>),
     /// The details of one client.
     Client(Box<ClientDetails>),
     /// The number of messages that were deleted with the session.
@@ -406,7 +409,7 @@ pub struct ClientEnvelope {
     pub total: Option<u64>,
     /// The overdue devices, if there are any. For one name, only those that it stands for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub overdue: Option<Overdue>,
+    pub overdue: Option<OverdueDevices>,
     /// Flattened into the same JSON object.
     #[serde(flatten)]
     pub answer: ClientResponse,
@@ -420,7 +423,7 @@ mod tests {
     fn a_client_is_found_by_its_name_its_user_and_its_address() {
         let means = |find: &str| {
             let wish = ClientListQuery { find: find.into(), ..ClientListQuery::default() };
-            wish.means(&[Some("Pump-3"), None, Some("192.0.2.7")])
+            wish.matches_find(&[Some("Pump-3"), None, Some("192.0.2.7")])
         };
         assert_eq!(["", "pump", "2.0.2", "ann"].map(means), [true, true, true, false]);
     }

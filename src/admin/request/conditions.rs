@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::selector::{Mistake, Selector, SelectorError, mistakes};
 use tidegate_model::text::units::Span;
 use tidegate_model::time::parse_utc;
@@ -12,7 +12,7 @@ use tidegate_model::{BrokerConfig, Wall};
 
 /// A filter as the user wrote it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub struct Conditions {
+pub struct MessageConditions {
     /// An MQTT topic filter.
     pub filter: Option<String>,
     /// A condition on headers, in the syntax of a STOMP selector.
@@ -25,7 +25,7 @@ pub struct Conditions {
     pub until: Option<String>,
 }
 
-/// Parsed [`Conditions`].
+/// Parsed [`MessageConditions`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MessageFilter {
     /// A valid topic filter.
@@ -33,21 +33,21 @@ pub struct MessageFilter {
     /// A selector on headers.
     pub selector: Option<Arc<Selector>>,
     /// Matches messages published at this time or later.
-    pub since: Option<When>,
+    pub since: Option<FilterTime>,
     /// Matches messages published before this time.
-    pub until: Option<When>,
+    pub until: Option<FilterTime>,
 }
 
 /// An absolute or relative time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum When {
+pub enum FilterTime {
     /// A number of milliseconds before now.
     Ago(u64),
     /// An absolute time.
     At(Wall),
 }
 
-impl When {
+impl FilterTime {
     /// The absolute time; a relative one counts back from `now`.
     pub fn at(self, now: Wall) -> Wall {
         match self {
@@ -57,7 +57,7 @@ impl When {
     }
 }
 
-/// Why [`Conditions`] cannot be parsed.
+/// Why [`MessageConditions`] cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConditionError {
     /// The selector has a syntax error.
@@ -90,7 +90,7 @@ impl ConditionError {
     }
 }
 
-impl Conditions {
+impl MessageConditions {
     /// Whether no condition is given, so all messages match.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -135,11 +135,11 @@ fn topic_filter(text: &str) -> Result<Arc<str>, ConditionError> {
     if filter.is_shared() { Err(ConditionError::SharedFilter) } else { Ok(text.into()) }
 }
 
-fn when(text: &str) -> Result<When, ConditionError> {
-    let ago = text.parse().ok().map(|Span(millis)| When::Ago(millis));
+fn when(text: &str) -> Result<FilterTime, ConditionError> {
+    let ago = text.parse().ok().map(|Span(millis)| FilterTime::Ago(millis));
     // Accept the suffix " UTC", with which the commands print times.
     let date = text.strip_suffix(" UTC").unwrap_or(text);
-    ago.or_else(|| parse_utc(date).map(When::At)).ok_or_else(|| ConditionError::Time(text.to_owned()))
+    ago.or_else(|| parse_utc(date).map(FilterTime::At)).ok_or_else(|| ConditionError::Time(text.to_owned()))
 }
 
 #[cfg(test)]
@@ -149,12 +149,12 @@ mod tests {
     #[test]
     fn times_are_read_as_people_write_them() {
         for (text, expected) in [
-            ("2h", When::Ago(7_200_000)),
-            ("90min", When::Ago(5_400_000)),
-            ("1970-01-02", When::At(Wall(86_400_000))),
-            ("2000-02-29T00:00:01Z", When::At(Wall(951_782_401_000))),
-            ("2026-03-01 06:30", When::At(Wall(1_772_346_600_000))),
-            (&tidegate_model::text::instant(1_772_346_601_500), When::At(Wall(1_772_346_601_000))),
+            ("2h", FilterTime::Ago(7_200_000)),
+            ("90min", FilterTime::Ago(5_400_000)),
+            ("1970-01-02", FilterTime::At(Wall(86_400_000))),
+            ("2000-02-29T00:00:01Z", FilterTime::At(Wall(951_782_401_000))),
+            ("2026-03-01 06:30", FilterTime::At(Wall(1_772_346_600_000))),
+            (&tidegate_model::text::instant(1_772_346_601_500), FilterTime::At(Wall(1_772_346_601_000))),
         ] {
             assert_eq!(when(text), Ok(expected), "{text}");
         }
@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn a_wrong_selector_says_where() {
-        let typed = Conditions { selector: Some("machine = ".to_owned()), ..Conditions::default() };
+        let typed =
+            MessageConditions { selector: Some("machine = ".to_owned()), ..MessageConditions::default() };
         let error = typed.parse().unwrap_err().to_string();
         assert!(error.starts_with("the selector is invalid at character 11: "), "{error}");
     }

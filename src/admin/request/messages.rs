@@ -4,17 +4,17 @@ use serde::{Deserialize, Serialize};
 use tidegate_model::PublishOutcome;
 use tokio::sync::{mpsc, oneshot};
 
-use super::Reply;
+use super::ReplySender;
 
 /// A request about messages, with the sender for its response.
 #[derive(Debug)]
 pub enum MessageRequest {
     /// Streams the messages that match a filter, until the receiver is dropped.
-    Watch(WatchQuery, Reply<mpsc::Receiver<WatchUpdate>>),
+    Watch(WatchQuery, ReplySender<mpsc::Receiver<WatchUpdate>>),
     /// Lists the busiest topics; `None` while counting has only just begun.
-    Topics(oneshot::Sender<Option<Vec<Topic>>>),
+    Topics(oneshot::Sender<Option<Vec<TopicTraffic>>>),
     /// Lists a page of retained messages.
-    Retained(RetainedQuery, Reply<RetainedPage>),
+    Retained(RetainedQuery, ReplySender<RetainedPage>),
     /// Has one bridge, or each, send its retained messages again. Returns the names of those that do.
     ResendRetained(Option<String>, oneshot::Sender<Vec<String>>),
     /// Publishes messages. The caller has checked the ACL. Returns the outcome of the first one that is
@@ -161,7 +161,7 @@ pub struct WatchUpdate {
 /// The traffic of one topic, or of all topics with the same first levels.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Topic {
+pub struct TopicTraffic {
     /// A topic, or a filter for all topics with the same first levels.
     pub topic: String,
     /// Messages a second.
@@ -173,9 +173,9 @@ pub struct Topic {
 /// The response of `GET /api/v1/topics`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Topics {
+pub struct TopicsResponse {
     /// Version of the interface.
     pub api: u32,
     /// The topics, the busiest first; `None`: counting has just begun, retry in two seconds.
-    pub topics: Option<Vec<Topic>>,
+    pub topics: Option<Vec<TopicTraffic>>,
 }

@@ -1,6 +1,6 @@
 //! Requests from the admin interface to the broker thread, and the types of their responses.
 //!
-//! All requests travel through one channel. Each [`Kind`] has its own number of slots in it and its own
+//! All requests travel through one channel. Each [`RequestKind`] has its own number of slots in it and its own
 //! timeout, so a burst of one kind cannot delay another. A caller that finds no free slot waits within the
 //! same timeout. A request that timed out may still be carried out.
 
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidegate_access::logins::LoginResult;
-use tidegate_access::roles::Operators;
-use tidegate_access::{Denied, Identity, Login};
+use tidegate_access::roles::WebUiUsers;
+use tidegate_access::{Identity, Login, LoginDenial};
 use tidegate_model::PublishOutcome;
 use tidegate_model::api::TransactOutcome;
 use tidegate_model::status::Status;
@@ -41,7 +41,7 @@ const LOGIN_MILLIS_MAX: u64 = 20_000;
 const REPLY_MILLIS_MAX: u64 = 4000;
 
 /// The sender for the result of a request that can fail. Sending fails if the caller has timed out.
-pub type Reply<T> = oneshot::Sender<Result<T, RequestError>>;
+pub type ReplySender<T> = oneshot::Sender<Result<T, RequestError>>;
 
 /// A request to the broker thread, with the sender for its response.
 #[derive(Debug)]
@@ -49,19 +49,19 @@ pub enum Request {
     /// Takes a snapshot.
     Status(StatusRequest),
     /// Inspects or changes queues and prepared transactions.
-    Queue(QueueRequest, Reply<QueueResponse>),
+    Queue(QueueRequest, ReplySender<QueueResponse>),
     /// Inspects or ends sessions.
-    Client(ClientRequest, Reply<ClientEnvelope>),
+    Client(ClientRequest, ReplySender<ClientEnvelope>),
     /// Watches, lists or publishes messages.
     Message(MessageRequest),
     /// Checks a password of the web UI like that of a client, with the same limit of attempts.
     Login(Login, oneshot::Sender<LoginResult>),
     /// Returns the users, roles and ACL in force.
-    Operators(oneshot::Sender<Operators>),
+    Operators(oneshot::Sender<WebUiUsers>),
     /// Returns how the owner of this client's session has logged in. `None`: it has no session.
     Identity(String, oneshot::Sender<Option<Identity>>),
     /// Reads files again. One that is refused stays as it was, and the error says which were applied.
-    Reload(ReloadScope, Reply<ReloadReport>),
+    Reload(ReloadScope, ReplySender<ReloadReport>),
 }
 
 /// A request for a snapshot.
@@ -79,7 +79,7 @@ pub enum StatusRequest {
 
 /// Requests that share slots and a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum RequestKind {
     /// [`Request::Status`].
     Status,
     /// [`Request::Queue`].
@@ -94,15 +94,15 @@ pub enum Kind {
     Reload,
 }
 
-/// A permit for one waiting request of a [`Kind`]. The receiver drops it when it starts on the request.
-pub type Slot = OwnedSemaphorePermit;
+/// A permit for one waiting request of a [`RequestKind`]. The receiver drops it when it starts on the request.
+pub type RequestSlot = OwnedSemaphorePermit;
 
 /// The sending end of the channel. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Requester {
-    sender: mpsc::Sender<(Request, Slot)>,
-    /// Indexed by [`Kind`].
-    slots: Arc<[Arc<Semaphore>; Kind::ALL.len()]>,
+    sender: mpsc::Sender<(Request, RequestSlot)>,
+    /// Indexed by [`RequestKind`].
+    slots: Arc<[Arc<Semaphore>; RequestKind::ALL.len()]>,
 }
 
 /// The broker thread has not responded.
@@ -124,9 +124,9 @@ pub enum NoReply {
 /// Why a prepared transaction was not decided.
 fn obstacle(outcome: TransactOutcome) -> &'static str {
     match outcome {
-        TransactOutcome::Refused(PublishOutcome::QuotaExceeded) => "a queue or the disk is full",
-        TransactOutcome::Refused(PublishOutcome::NotAuthorized) => "the ACL denies one of its messages",
-        TransactOutcome::Refused(_) => "one of its messages was rejected",
+        TransactOutcome::Rejected(PublishOutcome::QuotaExceeded) => "a queue or the disk is full",
+        TransactOutcome::Rejected(PublishOutcome::NotAuthorized) => "the ACL denies one of its messages",
+        TransactOutcome::Rejected(_) => "one of its messages was rejected",
         TransactOutcome::LimitExceeded => "it exceeds a limit on transactions",
         TransactOutcome::DeliveryUnknown => "a delivery that it acknowledges is no longer in flight",
         _ => "the broker cannot decide it now",
@@ -174,26 +174,26 @@ pub enum RequestError {
 }
 
 /// Makes both ends of the channel. It has room for the slots of all kinds.
-pub fn request_channel() -> (Requester, mpsc::Receiver<(Request, Slot)>) {
-    let (sender, receiver) = mpsc::channel(Kind::ALL.map(Kind::slots).iter().sum());
-    let slots = Arc::new(Kind::ALL.map(|kind| Arc::new(Semaphore::new(kind.slots()))));
+pub fn request_channel() -> (Requester, mpsc::Receiver<(Request, RequestSlot)>) {
+    let (sender, receiver) = mpsc::channel(RequestKind::ALL.map(RequestKind::slots).iter().sum());
+    let slots = Arc::new(RequestKind::ALL.map(|kind| Arc::new(Semaphore::new(kind.slots()))));
     (Requester { sender, slots }, receiver)
 }
 
 impl Request {
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> RequestKind {
         match self {
-            Self::Status(_) => Kind::Status,
-            Self::Queue(..) => Kind::Queue,
-            Self::Client(..) | Self::Identity(..) => Kind::Client,
-            Self::Message(_) => Kind::Message,
-            Self::Login(..) | Self::Operators(_) => Kind::Login,
-            Self::Reload(..) => Kind::Reload,
+            Self::Status(_) => RequestKind::Status,
+            Self::Queue(..) => RequestKind::Queue,
+            Self::Client(..) | Self::Identity(..) => RequestKind::Client,
+            Self::Message(_) => RequestKind::Message,
+            Self::Login(..) | Self::Operators(_) => RequestKind::Login,
+            Self::Reload(..) => RequestKind::Reload,
         }
     }
 }
 
-impl Kind {
+impl RequestKind {
     const ALL: [Self; 6] =
         [Self::Status, Self::Queue, Self::Client, Self::Message, Self::Login, Self::Reload];
 
@@ -236,7 +236,7 @@ impl Requester {
         let (reply, response) = oneshot::channel();
         let request = request(reply);
         let kind = request.kind();
-        debug_assert_eq!(Kind::ALL[kind as usize], kind, "the slots are indexed by kind");
+        debug_assert_eq!(RequestKind::ALL[kind as usize], kind, "the slots are indexed by kind");
         let exchange = async {
             let slot = Arc::clone(&self.slots[kind as usize]).acquire_owned().await.ok()?;
             self.sender.send((request, slot)).await.ok()?;
@@ -263,11 +263,11 @@ impl Requester {
 
     /// Checks a password. A timeout counts as [`Denied::Busy`].
     pub(crate) async fn check_login(&self, login: Login) -> LoginResult {
-        self.call(|reply| Request::Login(login, reply)).await.unwrap_or(Err(Denied::Busy))
+        self.call(|reply| Request::Login(login, reply)).await.unwrap_or(Err(LoginDenial::Busy))
     }
 
     /// The users and roles in force.
-    pub(crate) async fn operators(&self) -> Result<Operators, RequestError> {
+    pub(crate) async fn operators(&self) -> Result<WebUiUsers, RequestError> {
         Ok(self.call(Request::Operators).await?)
     }
 
@@ -294,14 +294,14 @@ mod tests {
             tokio::spawn(async move { broker.reload().await });
         }
         let mut waiting = Vec::new();
-        while waiting.len() < Kind::Reload.slots() {
+        while waiting.len() < RequestKind::Reload.slots() {
             waiting.push(requests.recv().await.unwrap());
         }
         tokio::spawn(async move { broker.status().await });
-        assert_eq!(requests.recv().await.unwrap().0.kind(), Kind::Status);
+        assert_eq!(requests.recv().await.unwrap().0.kind(), RequestKind::Status);
         assert!(requests.is_empty());
         waiting.pop();
-        assert_eq!(requests.recv().await.unwrap().0.kind(), Kind::Reload, "a free slot is used again");
+        assert_eq!(requests.recv().await.unwrap().0.kind(), RequestKind::Reload, "a free slot is used again");
     }
 
     #[tokio::test]

@@ -6,11 +6,11 @@
 use tidegate_model::{SharedSort, natural_order};
 
 /// The rank and the name of an entry. The lowest rank comes first.
-pub type Key<'a> = (u64, &'a str);
+pub type SortKey<'a> = (u64, &'a str);
 
 /// Which part of a list is wanted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Window {
+pub struct PageWindow {
     /// Entries that are skipped.
     pub offset: usize,
     /// The most entries to return.
@@ -32,13 +32,17 @@ pub struct Page<'a> {
 
 /// The `window` of the entries behind `cursor`. Holds at most twice `offset + limit` keys at a time, however
 /// many there are.
-pub fn page<'a>(keys: impl Iterator<Item = Key<'a>>, cursor: Option<Key<'_>>, window: Window) -> Page<'a> {
-    let order = |one: &Key<'_>, other: &Key<'_>| {
+pub fn page<'a>(
+    keys: impl Iterator<Item = SortKey<'a>>,
+    cursor: Option<SortKey<'_>>,
+    window: PageWindow,
+) -> Page<'a> {
+    let order = |one: &SortKey<'_>, other: &SortKey<'_>| {
         let ascending = one.0.cmp(&other.0).then_with(|| natural_order(one.1, other.1));
         if window.reverse { ascending.reverse() } else { ascending }
     };
     let end = window.offset.saturating_add(window.limit);
-    let trim = |kept: &mut Vec<Key<'a>>| {
+    let trim = |kept: &mut Vec<SortKey<'a>>| {
         kept.shared_sort_by(|one, other| order(one, other));
         kept.truncate(end);
     };
@@ -64,10 +68,10 @@ pub fn page<'a>(keys: impl Iterator<Item = Key<'a>>, cursor: Option<Key<'_>>, wi
 mod tests {
     use super::*;
 
-    const KEYS: [Key<'static>; 6] = [(2, "e"), (1, "c"), (9, "f"), (0, "a"), (1, "b"), (2, "d")];
+    const KEYS: [SortKey<'static>; 6] = [(2, "e"), (1, "c"), (9, "f"), (0, "a"), (1, "b"), (2, "d")];
 
-    fn names(cursor: Option<Key<'_>>, offset: usize, limit: usize, reverse: bool) -> (String, bool) {
-        let found = page(KEYS.into_iter(), cursor, Window { offset, limit, reverse });
+    fn names(cursor: Option<SortKey<'_>>, offset: usize, limit: usize, reverse: bool) -> (String, bool) {
+        let found = page(KEYS.into_iter(), cursor, PageWindow { offset, limit, reverse });
         assert_eq!(found.total, 6);
         (found.names.concat(), found.has_more)
     }

@@ -35,7 +35,7 @@ pub struct ReloadReport {
     pub bridges: Vec<BridgeChange>,
     /// Backlogs of removed bridges. They stay until an operator moves or deletes them.
     #[serde(default)]
-    pub waiting: Vec<Waiting>,
+    pub waiting: Vec<RemovedBridgeBacklog>,
     /// Messages of removed `out` rules. They stay until the rule is back or an operator moves them.
     #[serde(default)]
     pub unmatched: Vec<UnmatchedMessages>,
@@ -76,7 +76,7 @@ pub struct BridgeChange {
 
 /// The queue of a removed bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Waiting {
+pub struct RemovedBridgeBacklog {
     /// The queue's name.
     pub queue: String,
     /// Number of messages.

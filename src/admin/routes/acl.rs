@@ -5,12 +5,12 @@ use axum::http::StatusCode;
 use axum::response::Result;
 use tidegate_access::Rights;
 use tidegate_access::explain::in_short;
-use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::bridge::BRIDGE_PREFIX;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::topic::QUEUE_PREFIX;
 
 use super::queues::call;
-use crate::http::authorize::{User, refuse};
+use crate::http::authorize::{PasswordUser, reject};
 use crate::request::queues::{QueueRequest, QueueResponse};
 use crate::request::{NoReply, RequestError, Requester};
 
@@ -18,19 +18,19 @@ use crate::request::{NoReply, RequestError, Requester};
 const NAME_BYTES_MAX: usize = 200;
 
 /// What the ACL allows the user. `None`: there is no ACL.
-pub(super) async fn rights(broker: &Requester, user: &User) -> Result<Option<Rights>> {
+pub(super) async fn rights(broker: &Requester, user: &PasswordUser) -> Result<Option<Rights>> {
     let rules = broker.operators().await?.rules;
     Ok(rules.map(|rules| Rights::new(&rules, Some(&*user.0), "", None)))
 }
 
 /// Checks that the user may publish to all `topics`. The error is the HTTP response.
-pub(super) async fn check_topics(broker: &Requester, user: &User, topics: &[&str]) -> Result<()> {
+pub(super) async fn check_topics(broker: &Requester, user: &PasswordUser, topics: &[&str]) -> Result<()> {
     let Some(rights) = rights(broker, user).await? else { return Ok(()) };
     let Some(topic) = topics.iter().find(|topic| !rights.write(topic).allowed) else { return Ok(()) };
     let why = in_short(&rights, &rights.write(topic));
     let user = plain(&user.0, NAME_BYTES_MAX);
     let topic = plain(topic, NAME_BYTES_MAX);
-    Err(refuse(
+    Err(reject(
         StatusCode::FORBIDDEN,
         "not_allowed",
         format!("the user {user} may not publish to {topic}{why}"),
@@ -40,8 +40,13 @@ pub(super) async fn check_topics(broker: &Requester, user: &User, topics: &[&str
 
 /// Checks that the user may put messages with these topics into a queue. A named queue needs the right to
 /// `$queue/NAME`. A bridge publishes each message under its own topic, so its queue needs all of `topics`.
-pub(super) async fn check_queue(broker: &Requester, user: &User, queue: &str, topics: &[&str]) -> Result<()> {
-    if !queue.starts_with(LINK_PREFIX) {
+pub(super) async fn check_queue(
+    broker: &Requester,
+    user: &PasswordUser,
+    queue: &str,
+    topics: &[&str],
+) -> Result<()> {
+    if !queue.starts_with(BRIDGE_PREFIX) {
         check_topics(broker, user, &[format!("{QUEUE_PREFIX}{queue}").as_str()]).await?;
         if !may_be_a_bridge(broker, queue).await? {
             return Ok(());

@@ -7,8 +7,8 @@ use axum::routing::get;
 use axum::{Json, Router};
 use tidegate_files::certificates::subjects;
 
-use super::no_answer;
-use crate::http::authorize::refuse;
+use super::no_response;
+use crate::http::authorize::reject;
 use crate::report::bridge::{BridgeEnvelope, CertificateView};
 use crate::request::{Request, RequestError, Requester, StatusRequest};
 
@@ -22,10 +22,10 @@ pub(crate) fn router(broker: Requester) -> Router {
 
 async fn bridge(State(broker): State<Requester>, Path(name): Path<String>) -> Result<Json<BridgeEnvelope>> {
     let found = broker.call(|reply| Request::Status(StatusRequest::Bridge(name.clone(), reply))).await;
-    let unknown = || refuse(StatusCode::NOT_FOUND, "unknown_bridge", RequestError::NoBridge(name));
-    let bridge = found.map_err(no_answer)?.ok_or_else(unknown)?;
+    let unknown = || reject(StatusCode::NOT_FOUND, "unknown_bridge", RequestError::NoBridge(name));
+    let bridge = found.map_err(no_response)?.ok_or_else(unknown)?;
     // Read the files on a blocking thread: bridges run on this thread, and must not wait for a slow disk.
-    Ok(Json(tokio::task::spawn_blocking(|| with_files(bridge)).await.map_err(no_answer)?))
+    Ok(Json(tokio::task::spawn_blocking(|| with_files(bridge)).await.map_err(no_response)?))
 }
 
 /// Reads the files as they are now, as the next connection will.

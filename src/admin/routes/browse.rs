@@ -16,15 +16,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tidegate_model::SharedSort;
 use tidegate_model::message::dead_letter::{COUNT, DETAIL, ORIGIN, REASON};
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 
-use super::cursor::Cursor;
-use super::no_answer;
+use super::cursor::QueueCursor;
+use super::no_response;
 use super::queues::{QueueName, call};
 use super::queues_page::unknown;
-use crate::http::authorize::refuse;
-use crate::request::conditions::{Conditions, MessageFilter};
-use crate::request::queues::{Peeked, QueueRequest, QueueResponse};
+use crate::http::authorize::reject;
+use crate::request::conditions::{MessageConditions, MessageFilter};
+use crate::request::queues::{PeekedMessage, QueueRequest, QueueResponse};
 use crate::request::{RequestError, Requester};
 
 /// The most messages that one response lists.
@@ -62,13 +62,13 @@ async fn messages(
     State(broker): State<Requester>,
     QueueName { meant: name, .. }: QueueName,
     Query(query): Query<MessageQuery>,
-    Query(conditions): Query<Conditions>,
+    Query(conditions): Query<MessageConditions>,
 ) -> Result<Json<Value>> {
     let limit = query.limit.unwrap_or(MESSAGES_MAX).clamp(1, MESSAGES_MAX);
     if query.from.is_none() && conditions.is_empty() {
         return head(&broker, name, limit).await;
     }
-    let filter = conditions.parse().map_err(|error| refuse(StatusCode::BAD_REQUEST, "condition", error))?;
+    let filter = conditions.parse().map_err(|error| reject(StatusCode::BAD_REQUEST, "condition", error))?;
     Ok(page(&broker, name, filter, query.from.unwrap_or(0), limit).await?)
 }
 
@@ -84,7 +84,7 @@ async fn head(broker: &Requester, name: String, limit: usize) -> Result<Json<Val
         // Wait and poll again: the broker is still reading the first page from the disk.
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(no_answer("reading the messages from disk timed out: try again").into())
+    Err(no_response("reading the messages from disk timed out: try again").into())
 }
 
 /// The matching messages from a position on. A page may be short although it has a `next`.
@@ -95,7 +95,7 @@ async fn page(
     from: u64,
     limit: usize,
 ) -> Result<Json<Value>, RequestError> {
-    let mut cursor = Cursor::new(name.clone(), filter, false, from);
+    let mut cursor = QueueCursor::new(name.clone(), filter, false, from);
     let began = Instant::now();
     let mut found = Vec::new();
     let next = loop {
@@ -112,11 +112,11 @@ async fn page(
     Ok(Json(json!({ "api": 1, "messages": found, "waiting": waiting, "next": next })))
 }
 
-fn property<'a>(message: &'a Peeked, name: &str) -> Option<&'a str> {
+fn property<'a>(message: &'a PeekedMessage, name: &str) -> Option<&'a str> {
     message.properties.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
 }
 
-fn message(one: &Peeked) -> Value {
+fn message(one: &PeekedMessage) -> Value {
     let own: Vec<_> = one.properties.iter().filter(|(name, _)| !name.starts_with("dead-letter-")).collect();
     json!({
         "topic": one.topic,
@@ -136,7 +136,7 @@ async fn groups(
     State(broker): State<Requester>,
     QueueName { meant: name, .. }: QueueName,
 ) -> Result<Json<GroupsEnvelope>, RequestError> {
-    let mut cursor = Cursor::new(name, MessageFilter::default(), false, 0);
+    let mut cursor = QueueCursor::new(name, MessageFilter::default(), false, 0);
     let began = Instant::now();
     let mut groups = Groups::default();
     let complete = loop {
@@ -207,7 +207,7 @@ struct Groups {
 }
 
 impl Groups {
-    fn add(&mut self, message: &Peeked) {
+    fn add(&mut self, message: &PeekedMessage) {
         self.counted += 1;
         let reason = property(message, REASON);
         let origin = property(message, ORIGIN);
@@ -243,9 +243,15 @@ impl Groups {
 mod tests {
     use super::*;
 
-    fn letter(topic: &str, properties: &[(&str, &str)], published: u64) -> Peeked {
+    fn letter(topic: &str, properties: &[(&str, &str)], published: u64) -> PeekedMessage {
         let properties = properties.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        Peeked { topic: topic.into(), properties, published, payload_bytes: 10, ..Peeked::default() }
+        PeekedMessage {
+            topic: topic.into(),
+            properties,
+            published,
+            payload_bytes: 10,
+            ..PeekedMessage::default()
+        }
     }
 
     #[test]

@@ -9,12 +9,14 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use tidegate_access::roles::Role;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::messages;
 use tracing::info;
 
 use crate::http::authorize::{self, Actor};
-use crate::request::clients::{ClientEnvelope, ClientListQuery, ClientRequest, ClientResponse, UserNames};
+use crate::request::clients::{
+    ClientEnvelope, ClientListQuery, ClientRequest, ClientResponse, VisibleUserNames,
+};
 use crate::request::{Request, RequestError, Requester};
 
 /// The length at which a name is truncated in the log.
@@ -33,15 +35,15 @@ struct NamesQuery {
 
 impl NamesQuery {
     /// Which user names the caller may see. A request on the Unix socket has no `role`, and is an operator's.
-    fn user_names(&self, role: Option<Extension<Role>>) -> UserNames {
+    fn user_names(&self, role: Option<Extension<Role>>) -> VisibleUserNames {
         let is_viewer = matches!(role, Some(Extension(Role::Viewer)));
-        if self.known_users_only || is_viewer { UserNames::Known } else { UserNames::All }
+        if self.known_users_only || is_viewer { VisibleUserNames::Known } else { VisibleUserNames::All }
     }
 }
 
 pub(crate) fn router(broker: Requester) -> Router {
     Router::new()
-        .route("/api/v1/refused", get(refused))
+        .route("/api/v1/refused", get(rejections))
         .route("/api/v1/clients", get(clients))
         .route("/api/v1/clients/{name}", get(client).delete(end))
         .route("/api/v1/clients/{name}/disconnect", post(disconnect))
@@ -49,10 +51,14 @@ pub(crate) fn router(broker: Requester) -> Router {
 }
 
 type Source = State<Requester>;
-type Answer = Result<Json<ClientEnvelope>, RequestError>;
+type ClientResult = Result<Json<ClientEnvelope>, RequestError>;
 
-async fn refused(State(broker): Source, names: Query<NamesQuery>, role: Option<Extension<Role>>) -> Answer {
-    call(&broker, ClientRequest::Refused(names.user_names(role))).await
+async fn rejections(
+    State(broker): Source,
+    names: Query<NamesQuery>,
+    role: Option<Extension<Role>>,
+) -> ClientResult {
+    call(&broker, ClientRequest::Rejections(names.user_names(role))).await
 }
 
 async fn clients(
@@ -60,7 +66,7 @@ async fn clients(
     Query(list): Query<ClientListQuery>,
     names: Query<NamesQuery>,
     role: Option<Extension<Role>>,
-) -> Answer {
+) -> ClientResult {
     call(&broker, ClientRequest::Clients(list, names.user_names(role))).await
 }
 
@@ -69,11 +75,15 @@ async fn client(
     Path(name): Path<String>,
     names: Query<NamesQuery>,
     role: Option<Extension<Role>>,
-) -> Answer {
+) -> ClientResult {
     call(&broker, ClientRequest::Client(name, names.user_names(role))).await
 }
 
-async fn disconnect(State(broker): Source, Path(name): Path<String>, by: Option<Extension<Actor>>) -> Answer {
+async fn disconnect(
+    State(broker): Source,
+    Path(name): Path<String>,
+    by: Option<Extension<Actor>>,
+) -> ClientResult {
     change(&broker, ClientRequest::Disconnect(name), by).await
 }
 
@@ -82,25 +92,25 @@ async fn end(
     Path(name): Path<String>,
     Query(ClientQuery { seen }): Query<ClientQuery>,
     by: Option<Extension<Actor>>,
-) -> Answer {
+) -> ClientResult {
     change(&broker, ClientRequest::End(name, seen), by).await
 }
 
 /// Sends a request that changes something, and logs who did it.
-async fn change(broker: &Requester, request: ClientRequest, by: Option<Extension<Actor>>) -> Answer {
-    let answer = call(broker, request.clone()).await?;
+async fn change(broker: &Requester, request: ClientRequest, by: Option<Extension<Actor>>) -> ClientResult {
+    let envelope = call(broker, request.clone()).await?;
     let shown = |name: &str| plain(name, NAME_BYTES_MAX);
     let by = authorize::name(by);
-    match (&request, &answer.answer) {
+    match (&request, &envelope.answer) {
         (ClientRequest::Disconnect(name), _) => info!("{by} has disconnected {}", shown(name)),
         (ClientRequest::End(name, _), ClientResponse::Ended(count)) => {
             info!("{by} has deleted the session of {} and {}", shown(name), messages(*count));
         }
         _ => {}
     }
-    Ok(answer)
+    Ok(envelope)
 }
 
-async fn call(broker: &Requester, request: ClientRequest) -> Answer {
+async fn call(broker: &Requester, request: ClientRequest) -> ClientResult {
     broker.call(|reply| Request::Client(request, reply)).await?.map(Json)
 }

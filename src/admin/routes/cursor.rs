@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::queues::call;
 use crate::request::conditions::MessageFilter;
-use crate::request::queues::{FoundPart, QueueAction, QueueRequest, QueueResponse, Search};
+use crate::request::queues::{QueueAction, QueueRequest, QueueResponse, QueueSearch, SearchStepResult};
 use crate::request::{NoReply, RequestError, Requester};
 
 /// Retries, and the pause between them, while a part is read from the disk.
@@ -12,24 +12,28 @@ const TRIES_MAX: u32 = 100;
 const TRY_EVERY: Duration = Duration::from_millis(100);
 
 /// A position in a queue. Messages that arrive after the first part are not read.
-pub(super) struct Cursor {
-    search: Search,
+pub(super) struct QueueCursor {
+    search: QueueSearch,
     /// The warning about messages that could not be read.
     pub missing: Option<String>,
 }
 
-impl Cursor {
+impl QueueCursor {
     /// Starts at the position `from`; 0 is the head. With `whole` the messages come with their payloads.
     pub(crate) fn new(queue: String, filter: MessageFilter, whole: bool, from: u64) -> Self {
         let action = QueueAction::Show { whole };
-        Self { search: Search { from, ..Search::new(queue, filter, action) }, missing: None }
+        Self { search: QueueSearch { from, ..QueueSearch::new(queue, filter, action) }, missing: None }
     }
 
     /// The next part, with at most `count` messages. The last part has no `next`.
-    pub(crate) async fn read(&mut self, broker: &Requester, count: usize) -> Result<FoundPart, RequestError> {
+    pub(crate) async fn read(
+        &mut self,
+        broker: &Requester,
+        count: usize,
+    ) -> Result<SearchStepResult, RequestError> {
         debug_assert!(count > 0, "a part has room for at least one message");
         for _ in 0..TRIES_MAX {
-            let search = Box::new(Search { count, ..self.search.clone() });
+            let search = Box::new(QueueSearch { count, ..self.search.clone() });
             let QueueResponse::Found(part) = call(broker, QueueRequest::Search(search), "").await? else {
                 break;
             };

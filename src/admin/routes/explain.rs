@@ -15,24 +15,24 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_access::explain::{AclQuery, LoginObstacle, explain, unusable_rules};
 use tidegate_access::roles::Role;
-use tidegate_access::{Action, Rights, RuleSet};
+use tidegate_access::{AclAction, Rights, RuleSet};
 use tidegate_model::BrokerConfig;
 
-use super::no_answer;
+use super::no_response;
 use super::users::is_acl_changed;
-use crate::http::authorize::{User, refuse};
+use crate::http::authorize::{PasswordUser, reject};
 use crate::request::{Request, Requester};
 
 /// The state of the route: the broker, which has the ACL, and the limits on topics.
 #[derive(Clone, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct ExplainRoutes {
     pub broker: Requester,
     pub limits: Arc<BrokerConfig>,
 }
 
 /// The routes that viewers may call.
-pub(crate) fn router(rules: Rules) -> Router {
-    Router::new().route("/api/v1/acl/explain", get(answer)).with_state(rules)
+pub(crate) fn router(routes: ExplainRoutes) -> Router {
+    Router::new().route("/api/v1/acl/explain", get(explain_access)).with_state(routes)
 }
 
 #[derive(Deserialize)]
@@ -43,29 +43,29 @@ struct ExplainQuery {
     topic: String,
 }
 
-async fn answer(
-    State(rules): State<Rules>,
+async fn explain_access(
+    State(routes): State<ExplainRoutes>,
     Query(query): Query<ExplainQuery>,
     role: Option<Extension<Role>>,
-    asker: Option<Extension<User>>,
+    caller: Option<Extension<PasswordUser>>,
 ) -> Result<Json<Value>> {
     let is_filter = query.topic.contains(['+', '#']) || query.topic.starts_with("$share/");
-    let actions: &[(&str, Action)] = match query.action.as_deref() {
-        None if is_filter => &[("subscribe", Action::Subscribe)],
-        None => &[("write", Action::Write), ("read", Action::Read)],
-        Some("subscribe") => &[("subscribe", Action::Subscribe)],
-        Some("write") => &[("write", Action::Write)],
-        Some("read") => &[("read", Action::Read)],
+    let actions: &[(&str, AclAction)] = match query.action.as_deref() {
+        None if is_filter => &[("subscribe", AclAction::Subscribe)],
+        None => &[("write", AclAction::Write), ("read", AclAction::Read)],
+        Some("subscribe") => &[("subscribe", AclAction::Subscribe)],
+        Some("write") => &[("write", AclAction::Write)],
+        Some("read") => &[("read", AclAction::Read)],
         Some(_) => {
             let error = "expected the action read, write or subscribe";
-            return Err(refuse(StatusCode::BAD_REQUEST, "action", error).into());
+            return Err(reject(StatusCode::BAD_REQUEST, "action", error).into());
         }
     };
     let user = query.user.as_deref().filter(|user| !user.is_empty());
     let client = query.client.as_deref().unwrap_or_default();
-    let operators = rules.broker.operators().await?;
+    let operators = routes.broker.operators().await?;
     let session =
-        rules.broker.call(|reply| Request::Identity(client.to_owned(), reply)).await.map_err(no_answer)?;
+        routes.broker.call(|reply| Request::Identity(client.to_owned(), reply)).await.map_err(no_response)?;
     let session = session.filter(|identity| identity.user.as_deref() == user);
 
     let token = session.as_ref().and_then(|identity| identity.rules.as_ref());
@@ -74,22 +74,22 @@ async fn answer(
     let file = operators.rules.clone().unwrap_or_else(|| Arc::new(RuleSet::empty("", !has_rules)));
     let rights = Rights::at_listener(&file, user, client, token, listener);
 
-    let mut answers: Vec<Value> = Vec::new();
+    let mut decisions: Vec<Value> = Vec::new();
     for (word, action) in actions {
         let acl_query = AclQuery { user, client, action: *action, topic: &query.topic };
-        let found = explain(&rights, &acl_query, &rules.limits)
-            .map_err(|error| refuse(StatusCode::BAD_REQUEST, "topic", format!("invalid topic: {error}")))?;
-        answers.push(
+        let found = explain(&rights, &acl_query, &routes.limits)
+            .map_err(|error| reject(StatusCode::BAD_REQUEST, "topic", format!("invalid topic: {error}")))?;
+        decisions.push(
             json!({ "action": word, "allowed": found.allowed, "rule": found.place, "text": found.text }),
         );
     }
-    let mut notes = unusable_rules(&file, user, client, listener);
+    let mut warnings = unusable_rules(&file, user, client, listener);
     if is_acl_changed(&operators).await {
-        notes.push("This holds for the ACL in force. The ACL file differs from it.".to_owned());
+        warnings.push("This holds for the ACL in force. The ACL file differs from it.".to_owned());
     }
 
     // Check the password file only for a password login, and hide from a viewer which other users exist.
-    let is_own = asker.is_some_and(|Extension(User(asker))| user == Some(&*asker));
+    let is_own = caller.is_some_and(|Extension(PasswordUser(caller))| user == Some(&*caller));
     let needs_password = match &session {
         Some(identity) => identity.method.has_password(),
         None => is_own || !matches!(role, Some(Extension(Role::Viewer))),
@@ -100,8 +100,8 @@ async fn answer(
     };
     Ok(Json(json!({
         "api": 1,
-        "answers": answers,
-        "notes": notes,
+        "answers": decisions,
+        "notes": warnings,
         "has_rules": has_rules,
         "unknown_user": obstacle == Some(LoginObstacle::UnknownUser),
         "login_warning": obstacle.map(LoginObstacle::text),

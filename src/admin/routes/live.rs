@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::time::Instant;
 
 use crate::Overview;
-use crate::http::authorize::refuse;
+use crate::http::authorize::reject;
 use crate::http::chunks;
 use crate::request::Requester;
 
@@ -60,7 +60,7 @@ async fn watch(State(live): State<Live>, role: Option<Extension<Role>>) -> Respo
     let Some(permit) = permit else {
         let others = VIEWERS_MAX - free;
         let error = format!("{others} live views are open already: close one");
-        return refuse(StatusCode::TOO_MANY_REQUESTS, "full", error);
+        return reject(StatusCode::TOO_MANY_REQUESTS, "full", error);
     };
     let (sender, chunks) = mpsc::channel(1);
     let events = live.events.subscribe();

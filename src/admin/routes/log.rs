@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 
 /// The most lines that are kept.
 pub const LINES_MAX: usize = 500;
@@ -21,12 +21,12 @@ pub(crate) const BYTES_MAX: usize = 100 << 10;
 /// The length at which the text of a line is truncated.
 const TEXT_BYTES_MAX: usize = 2000;
 /// Memory of a line beside its texts.
-const LINE_BYTES: usize = size_of::<Line>();
+const LINE_BYTES: usize = size_of::<LogLine>();
 
 /// A log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Line {
+pub struct LogLine {
     /// The line's number, counted from 1 at the start of the process.
     pub number: u64,
     /// When the line was logged, in milliseconds since 1970.
@@ -39,7 +39,7 @@ pub struct Line {
     pub text: String,
 }
 
-impl Line {
+impl LogLine {
     fn bytes(&self) -> usize {
         LINE_BYTES + self.level.len() + self.part.len() + self.text.len()
     }
@@ -48,13 +48,13 @@ impl Line {
 /// The response of `GET /api/v1/log`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Lines {
+pub struct LogResponse {
     /// Version of the interface.
     pub api: u32,
     /// The time of the response, in milliseconds since 1970.
     pub now: u64,
     /// The requested lines, the oldest first.
-    pub lines: Vec<Line>,
+    pub lines: Vec<LogLine>,
     /// The number of requested lines that are no longer kept.
     pub missed: u64,
     /// The `?after=` of the next request.
@@ -63,7 +63,7 @@ pub struct Lines {
 
 #[derive(Debug)]
 struct Tail {
-    lines: VecDeque<Line>,
+    lines: VecDeque<LogLine>,
     bytes: usize,
     last: u64,
 }
@@ -80,9 +80,9 @@ impl Tail {
         Self { lines: VecDeque::new(), bytes: 0, last: 0 }
     }
 
-    fn add(&mut self, line: Line) {
+    fn add(&mut self, line: LogLine) {
         self.last += 1;
-        let line = Line { number: self.last, ..line };
+        let line = LogLine { number: self.last, ..line };
         self.bytes += line.bytes();
         self.lines.push_back(line);
         while self.lines.len() > LINES_MAX || self.bytes > BYTES_MAX {
@@ -93,16 +93,16 @@ impl Tail {
 
     /// The lines after number `after`. A number beyond the last is from an earlier process, and selects all
     /// lines.
-    fn after(&self, after: u64, now: u64) -> Lines {
+    fn after(&self, after: u64, now: u64) -> LogResponse {
         debug_assert!(
             self.lines.back().is_none_or(|line| line.number == self.last),
             "the newest line has the last number"
         );
         let after = if after > self.last { 0 } else { after };
-        let lines: Vec<Line> = self.lines.iter().filter(|line| line.number > after).cloned().collect();
+        let lines: Vec<LogLine> = self.lines.iter().filter(|line| line.number > after).cloned().collect();
         let first = lines.first().map_or(self.last + 1, |line| line.number);
         let missed = if after == 0 { 0 } else { first - after - 1 };
-        Lines { api: 1, now, lines, missed, next: self.last }
+        LogResponse { api: 1, now, lines, missed, next: self.last }
     }
 }
 
@@ -112,7 +112,7 @@ fn millis() -> u64 {
 
 /// Appends a line to the buffer. Does no IO, and waits only for the buffer's lock.
 pub fn keep(level: &str, part: &str, text: &str) {
-    let line = Line {
+    let line = LogLine {
         number: 0,
         at: millis(),
         level: level.to_lowercase(),
@@ -123,7 +123,7 @@ pub fn keep(level: &str, part: &str, text: &str) {
 }
 
 /// The lines behind number `after`; 0: all that are kept.
-pub fn lines(after: u64) -> Lines {
+pub fn lines(after: u64) -> LogResponse {
     tail().after(after, millis())
 }
 
@@ -145,8 +145,8 @@ async fn log(Query(wanted): Query<LogQuery>) -> Response {
 mod tests {
     use super::*;
 
-    fn line(text: &str) -> Line {
-        Line { text: text.into(), ..Line::default() }
+    fn line(text: &str) -> LogLine {
+        LogLine { text: text.into(), ..LogLine::default() }
     }
 
     #[test]
@@ -157,7 +157,7 @@ mod tests {
         }
         let found = tail.after(0, 7);
         assert_eq!((found.lines.len(), found.missed, found.next, found.now), (3, 0, 3, 7));
-        assert_eq!(tail.after(2, 7).lines, [Line { number: 3, ..line("2") }]);
+        assert_eq!(tail.after(2, 7).lines, [LogLine { number: 3, ..line("2") }]);
         assert!(tail.after(3, 7).lines.is_empty());
         assert_eq!(tail.after(900, 7).lines.len(), 3, "the process was started anew");
         for _ in 0..LINES_MAX {
@@ -175,6 +175,6 @@ mod tests {
             tail.add(line(&"x".repeat(TEXT_BYTES_MAX)));
         }
         assert!(tail.bytes <= BYTES_MAX && tail.lines.len() < 60, "{} lines", tail.lines.len());
-        assert_eq!(tail.bytes, tail.lines.iter().map(Line::bytes).sum::<usize>());
+        assert_eq!(tail.bytes, tail.lines.iter().map(LogLine::bytes).sum::<usize>());
     }
 }

@@ -15,16 +15,16 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidegate_model::link::{FLEET_PREFIX, state_of, state_topic};
-use tidegate_model::refusals::text::plain;
+use tidegate_model::bridge::{FLEET_PREFIX, state_of, state_topic};
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::counted;
 use tidegate_model::topic::{check_name, has_wildcard};
 use tidegate_model::{BrokerConfig, PublishOutcome};
 use tracing::info;
 
-use super::{acl, no_answer};
+use super::{acl, no_response};
 use crate::Status;
-use crate::http::authorize::{Actor, User, name, refuse};
+use crate::http::authorize::{Actor, PasswordUser, name, reject};
 use crate::request::messages::{
     MessageRequest, PublishBody, RetainedCount, RetainedDeleted, RetainedPage, RetainedQuery, RetainedResend,
 };
@@ -79,7 +79,7 @@ async fn retained(
 async fn publish(
     State(routes): State<MessageRoutes>,
     by: Option<Extension<Actor>>,
-    user: Option<Extension<User>>,
+    user: Option<Extension<PasswordUser>>,
     Json(body): Json<PublishBody>,
 ) -> Result<Json<Value>> {
     let topic = plain(&body.topic, NAME_BYTES_MAX);
@@ -90,21 +90,21 @@ async fn publish(
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct TopicQuery {
     topic: String,
 }
 
 async fn delete_retained(
     State(routes): State<MessageRoutes>,
-    Query(Named { topic }): Query<Named>,
+    Query(TopicQuery { topic }): Query<TopicQuery>,
     by: Option<Extension<Actor>>,
-    user: Option<Extension<User>>,
+    user: Option<Extension<PasswordUser>>,
 ) -> Result<Json<Value>> {
     let shown = plain(&topic, NAME_BYTES_MAX);
     let query = RetainedQuery { filter: topic.clone(), after: None, count: 1 };
     if has_wildcard(&topic) || routes.list_retained(query).await?.retained.is_empty() {
         let error = format!("there is no retained message on the topic \"{shown}\"");
-        return Err(refuse(StatusCode::NOT_FOUND, "not_retained", error).into());
+        return Err(reject(StatusCode::NOT_FOUND, "not_retained", error).into());
     }
     routes.publish(vec![deletion(topic)], user).await?;
     info!("{} has deleted the retained message of {shown}", name(by));
@@ -137,7 +137,7 @@ async fn delete_matching(
     State(routes): State<MessageRoutes>,
     Query(MatchingQuery { filter, after }): Query<MatchingQuery>,
     by: Option<Extension<Actor>>,
-    user: Option<Extension<User>>,
+    user: Option<Extension<PasswordUser>>,
 ) -> Result<Json<RetainedDeleted>> {
     let shown = plain(&filter, NAME_BYTES_MAX);
     let page = routes.list_retained(RetainedQuery { filter, after, count: DELETE_MAX }).await?;
@@ -185,14 +185,14 @@ async fn resend_retained(
     by: Option<Extension<Actor>>,
 ) -> Result<Json<RetainedResend>> {
     let request = |reply| Request::Message(MessageRequest::ResendRetained(bridge.clone(), reply));
-    let bridges = routes.broker.call(request).await.map_err(no_answer)?;
+    let bridges = routes.broker.call(request).await.map_err(no_response)?;
     if bridges.is_empty() {
         let named = bridge.map(|name| format!(" \"{}\"", plain(&name, NAME_BYTES_MAX))).unwrap_or_default();
         let error = format!(
             "there is no bridge{named} that resends retained messages: that takes an MQTT bridge with an `out` \
              rule without `remote_topic` and `retain = false`"
         );
-        return Err(refuse(StatusCode::NOT_FOUND, "unknown_bridge", error).into());
+        return Err(reject(StatusCode::NOT_FOUND, "unknown_bridge", error).into());
     }
     info!("{} has asked to resend the retained messages of {}", name(by), bridges.join(", "));
     Ok(Json(RetainedResend { api: 1, bridges }))
@@ -205,10 +205,10 @@ impl MessageRoutes {
         let mut all = RetainedPage { api: 1, ..RetainedPage::default() };
         for _ in 0..PAGES_MAX {
             let page = query.clone();
-            let answer =
+            let outcome =
                 self.broker.call(|reply| Request::Message(MessageRequest::Retained(page, reply))).await;
-            let part = answer.map_err(no_answer)?;
-            let part = part.map_err(|error| refuse(StatusCode::BAD_REQUEST, "filter", error))?;
+            let part = outcome.map_err(no_response)?;
+            let part = part.map_err(|error| reject(StatusCode::BAD_REQUEST, "filter", error))?;
             query.count -= part.retained.len().min(query.count);
             all.retained.extend(part.retained);
             all.next = part.next;
@@ -224,7 +224,7 @@ impl MessageRoutes {
     async fn publish(
         &self,
         bodies: Vec<PublishBody>,
-        user: Option<Extension<User>>,
+        user: Option<Extension<PasswordUser>>,
     ) -> Result<PublishOutcome> {
         let mut topics = Vec::new();
         for body in &bodies {
@@ -245,19 +245,19 @@ impl MessageRoutes {
             Some(outcome @ (PublishOutcome::Accepted | PublishOutcome::NoSubscribers)) => Ok(outcome),
             Some(PublishOutcome::QuotaExceeded) => {
                 let error = "a subscriber's queue or the disk is full: check the queues";
-                Err(refuse(StatusCode::CONFLICT, "full", error).into())
+                Err(reject(StatusCode::CONFLICT, "full", error).into())
             }
             Some(
                 PublishOutcome::TopicInvalid | PublishOutcome::NotAuthorized | PublishOutcome::PackRejected,
             ) => {
                 let error = format!("publishing to {topic} is not allowed");
-                Err(refuse(StatusCode::FORBIDDEN, "not_allowed", error).into())
+                Err(reject(StatusCode::FORBIDDEN, "not_allowed", error).into())
             }
             Some(PublishOutcome::TooLarge) => {
                 let error = "the message is larger than limits.payload_max allows";
-                Err(refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error).into())
+                Err(reject(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error).into())
             }
-            None => Err(no_answer(NoReply::Timeout).into()),
+            None => Err(no_response(NoReply::Timeout).into()),
         }
     }
 
@@ -266,7 +266,7 @@ impl MessageRoutes {
         let topic = plain(&body.topic, NAME_BYTES_MAX);
         if let Err(error) = check_name(&body.topic, &self.limits) {
             return Err(
-                refuse(StatusCode::BAD_REQUEST, "topic", format!("the topic \"{topic}\" {error}")).into()
+                reject(StatusCode::BAD_REQUEST, "topic", format!("the topic \"{topic}\" {error}")).into()
             );
         }
         // Let an operator delete the retained connection state of a client that is gone for good: no ACL rule can
@@ -274,11 +274,11 @@ impl MessageRoutes {
         let deletes_state = body.retain && body.text.is_empty() && self.is_client_state(&body.topic).await;
         if !deletes_state && OWN_TOPICS.iter().any(|own| body.topic.starts_with(own)) {
             let error = format!("only the gateway itself publishes to {topic}");
-            return Err(refuse(StatusCode::FORBIDDEN, "not_allowed", error).into());
+            return Err(reject(StatusCode::FORBIDDEN, "not_allowed", error).into());
         }
         if body.topic.len() + body.text.len() > self.limits.packet_bytes_max as usize {
             let error = "the message is larger than limits.packet_max allows";
-            return Err(refuse(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error).into());
+            return Err(reject(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error).into());
         }
         Ok(!deletes_state)
     }

@@ -18,13 +18,13 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::json;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::messages;
 use tracing::info;
 
 use crate::report::overview::without_queue_prefix;
-use crate::request::conditions::Conditions;
-use crate::request::queues::{PEEK_COUNT, QueueAction, QueueRequest, QueueResponse, Search, meant_name};
+use crate::request::conditions::MessageConditions;
+use crate::request::queues::{PEEK_COUNT, QueueAction, QueueRequest, QueueResponse, QueueSearch, meant_name};
 use crate::request::{NoReply, Request, RequestError, Requester};
 pub(super) use job_log::JobLog;
 
@@ -95,8 +95,8 @@ fn audit_text(request: &QueueRequest, response: &QueueResponse) -> Option<String
         (QueueRequest::Delete(queue), QueueResponse::Progress(count, _)) => {
             Some(format!("deleted the queue {} with {}", shown(queue), messages(*count)))
         }
-        (QueueRequest::Retry(link), QueueResponse::Done) => {
-            Some(format!("requested a reconnect of the bridge {}", shown(link)))
+        (QueueRequest::Retry(bridge), QueueResponse::Done) => {
+            Some(format!("requested a reconnect of the bridge {}", shown(bridge)))
         }
         (QueueRequest::Grant(bridge, bytes), QueueResponse::Granted(_)) => {
             Some(format!("granted the bridge {} {}", shown(bridge), tidegate_model::text::volume(*bytes)))
@@ -127,12 +127,12 @@ struct QueueQuery {
 }
 
 impl QueueQuery {
-    fn conditions(&self) -> Conditions {
+    fn conditions(&self) -> MessageConditions {
         let filter = self.filter.clone();
         let selector = self.selector.clone();
         let since = self.since.clone();
         let until = self.until.clone();
-        Conditions { filter, selector, since, until }
+        MessageConditions { filter, selector, since, until }
     }
 }
 
@@ -206,7 +206,8 @@ async fn filtered(broker: &Requester, jobs: &JobLog, query: QueueQuery, action: 
     let count = query.count.unwrap_or(if action.is_change() { usize::MAX } else { PEEK_COUNT });
     let from = query.from.unwrap_or(0);
     let end = query.end.unwrap_or(0);
-    let search = Search { queue: query.queue, filter, action, count, from, end, snapshot: query.snapshot };
+    let search =
+        QueueSearch { queue: query.queue, filter, action, count, from, end, snapshot: query.snapshot };
     jobs.step(broker, QueueRequest::Search(Box::new(search)), TERMINAL).await.map(Json).into_response()
 }
 

@@ -14,17 +14,17 @@ use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_bridge::config::budget::BUDGET_BYTES;
-use tidegate_model::link::queue_names::{UNMATCHED_SUFFIX, queues_named};
-use tidegate_model::refusals::text::plain;
+use tidegate_model::bridge::queue_names::{UNMATCHED_SUFFIX, queues_named};
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text;
 use tidegate_model::text::units::Volume;
 
 use super::queues::{JobLog, QueueName, call, resolve};
-use super::{acl, no_answer};
-use crate::http::authorize::{Actor, User, name, refuse};
+use super::{acl, no_response};
+use crate::http::authorize::{Actor, PasswordUser, name, reject};
 use crate::report::overview::{QueueKind, QueueView};
 use crate::request::queues::{
-    Granted, QueueListQuery, QueueRequest, QueueResponse, QueueSelection, SelectedQueues,
+    GrantResponse, QueueListQuery, QueueRequest, QueueResponse, QueueSelection, SelectedQueues,
 };
 use crate::request::{RequestError, Requester};
 
@@ -57,7 +57,7 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
 /// Asks the broker for queues. Returns the time of the overview, and the queues.
 async fn select(broker: &Requester, which: QueueSelection) -> Result<(u64, SelectedQueues)> {
     // Send both requests together, so that they wait for at most one pause between snapshots.
-    let (overview, found) = tokio::try_join!(broker.overview(), broker.queues(which)).map_err(no_answer)?;
+    let (overview, found) = tokio::try_join!(broker.overview(), broker.queues(which)).map_err(no_response)?;
     let mut found = found.ok_or(RequestError::CursorGone)?;
     for queue in &mut found.queues {
         queue.complete(&overview);
@@ -88,7 +88,7 @@ async fn queue(
     // Reject a request for the totals of `:unmatched`: they would include the messages that do have a rule.
     if QueueKind::parse(&name).0 == QueueKind::Bridge && name.ends_with(UNMATCHED_SUFFIX) {
         let error = "the messages of a removed rule have no totals here; request /messages below this path";
-        return Err(refuse(StatusCode::NOT_FOUND, "unknown_queue", error).into());
+        return Err(reject(StatusCode::NOT_FOUND, "unknown_queue", error).into());
     }
     let (now, found) = select(&broker, QueueSelection::Named(name.clone())).await?;
     let sum = |sum: QueueView, queue: QueueView| QueueView {
@@ -107,7 +107,7 @@ async fn queue(
 
 pub(super) fn unknown(name: &str) -> Response {
     let error = format!("there is no queue \"{}\", or it is empty", plain(name, NAME_BYTES_MAX));
-    refuse(StatusCode::NOT_FOUND, "unknown_queue", error)
+    reject(StatusCode::NOT_FOUND, "unknown_queue", error)
 }
 
 #[derive(Deserialize)]
@@ -127,7 +127,7 @@ async fn check_seen(broker: &Requester, name: &str, seen: Option<u64>) -> Result
     let waiting =
         queues_named(name, found.queues, |queue| &queue.name).iter().map(|queue| queue.messages).sum();
     let error = format!("the queue now holds {}: check again", text::messages(waiting));
-    if waiting > seen { Err(refuse(StatusCode::CONFLICT, "changed", error).into()) } else { Ok(()) }
+    if waiting > seen { Err(reject(StatusCode::CONFLICT, "changed", error).into()) } else { Ok(()) }
 }
 
 async fn move_messages(
@@ -135,7 +135,7 @@ async fn move_messages(
     Extension(jobs): Extension<JobLog>,
     QueueName { meant: queue, .. }: QueueName,
     by: Option<Extension<Actor>>,
-    user: Option<Extension<User>>,
+    user: Option<Extension<PasswordUser>>,
     Json(body): Json<ChangeBody>,
 ) -> Result<Response> {
     let to = match &body.to {
@@ -147,7 +147,7 @@ async fn move_messages(
         acl::check_queue(&broker, user, to, &[to.as_str()]).await?;
     }
     check_seen(&broker, &queue, body.seen).await?;
-    let request = QueueRequest::Move(queue, to, user.map(|Extension(User(user))| user));
+    let request = QueueRequest::Move(queue, to, user.map(|Extension(PasswordUser(user))| user));
     Ok(progress(jobs.step(&broker, request, &name(by)).await?, "moved"))
 }
 
@@ -160,7 +160,7 @@ async fn purge(
 ) -> Result<Response> {
     if body.name != Some(typed) {
         let error = "repeat the name of the queue to confirm: its messages are deleted permanently";
-        return Err(refuse(StatusCode::CONFLICT, "name", error).into());
+        return Err(reject(StatusCode::CONFLICT, "name", error).into());
     }
     check_seen(&broker, &queue, body.seen).await?;
     let response = jobs.step(&broker, QueueRequest::Purge(queue.clone()), &name(by)).await?;
@@ -180,10 +180,10 @@ async fn purge(
 
 async fn retry(
     State(broker): State<Requester>,
-    Path(link): Path<String>,
+    Path(bridge): Path<String>,
     by: Option<Extension<Actor>>,
 ) -> Result<Json<Value>> {
-    call(&broker, QueueRequest::Retry(link), &name(by)).await?;
+    call(&broker, QueueRequest::Retry(bridge), &name(by)).await?;
     Ok(Json(json!({ "api": 1 })))
 }
 
@@ -197,16 +197,16 @@ async fn grant(
     Path(bridge): Path<String>,
     Query(GrantQuery { bytes }): Query<GrantQuery>,
     by: Option<Extension<Actor>>,
-) -> Result<Json<Granted>> {
+) -> Result<Json<GrantResponse>> {
     let most = Volume(*BUDGET_BYTES.end());
     let Some(Volume(bytes)) = bytes.and_then(|text| text.parse().ok()).filter(|it: &Volume| it.0 <= most.0)
     else {
         let error = format!("`bytes` must be an amount with its unit, such as 5MB, and at most {most}");
-        return Err(refuse(StatusCode::BAD_REQUEST, "invalid_amount", error).into());
+        return Err(reject(StatusCode::BAD_REQUEST, "invalid_amount", error).into());
     };
     match call(&broker, QueueRequest::Grant(bridge, bytes), &name(by)).await? {
-        QueueResponse::Granted(usage) => Ok(Json(Granted { api: 1, usage })),
-        _ => Err(no_answer("unexpected response from the broker").into()),
+        QueueResponse::Granted(usage) => Ok(Json(GrantResponse { api: 1, usage })),
+        _ => Err(no_response("unexpected response from the broker").into()),
     }
 }
 
@@ -215,7 +215,7 @@ fn progress(response: QueueResponse, what: &str) -> Response {
         QueueResponse::Progress(done, left) => {
             Json(json!({ "api": 1, what: done, "left": left })).into_response()
         }
-        _ => no_answer("unexpected response from the broker"),
+        _ => no_response("unexpected response from the broker"),
     }
 }
 

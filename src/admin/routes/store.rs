@@ -17,12 +17,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tidegate_files::rights::cannot_read;
 use tidegate_model::status::LossStatus;
-use tidegate_store::{Passwords, StoreError, StoreTools, Verification};
+use tidegate_store::{BackupPasswords, StoreError, StoreTools, Verification};
 use tracing::info;
 
 /// The state of the running or last job on the store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Job {
+pub struct StoreJob {
     /// The job's name; empty before the first job.
     pub name: String,
     /// Whether the job is still running.
@@ -38,11 +38,11 @@ struct StoreRoutes {
     tools: StoreTools,
     /// The file in which the web UI sets passwords.
     passwords: PathBuf,
-    job: Arc<Mutex<Job>>,
+    job: Arc<Mutex<StoreJob>>,
 }
 
 impl StoreRoutes {
-    fn job(&self) -> MutexGuard<'_, Job> {
+    fn job(&self) -> MutexGuard<'_, StoreJob> {
         self.job.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -56,8 +56,8 @@ impl StoreRoutes {
             let error = format!("{} is running: try again when it has finished", job.name);
             return super::failure(StatusCode::CONFLICT, error);
         }
-        *job = Job { name: name.to_owned(), running: true, ..Job::default() };
-        let answer = Json(job.clone()).into_response();
+        *job = StoreJob { name: name.to_owned(), running: true, ..StoreJob::default() };
+        let response = Json(job.clone()).into_response();
         drop(job);
         info!("the terminal has started a store {name}");
         let routes = self.clone();
@@ -71,7 +71,7 @@ impl StoreRoutes {
                 Err(error) => job.error = Some(error.to_string()),
             }
         });
-        answer
+        response
     }
 }
 
@@ -91,7 +91,7 @@ async fn stats(State(routes): State<StoreRoutes>) -> Json<Value> {
     Json(stats_of(&routes.tools))
 }
 
-async fn job(State(routes): State<StoreRoutes>) -> Json<Job> {
+async fn job(State(routes): State<StoreRoutes>) -> Json<StoreJob> {
     Json(routes.job().clone())
 }
 
@@ -108,13 +108,13 @@ async fn acknowledge(State(routes): State<StoreRoutes>) -> Response {
 }
 
 #[derive(Deserialize)]
-struct Target {
+struct BackupQuery {
     to: PathBuf,
     /// What [`folder_of`] returns for `to` in the caller's process.
     folder: Option<String>,
 }
 
-async fn backup(State(routes): State<StoreRoutes>, Query(target): Query<Target>) -> Response {
+async fn backup(State(routes): State<StoreRoutes>, Query(target): Query<BackupQuery>) -> Response {
     let passwords = routes.passwords.clone();
     routes.begin("backup", move |tools| {
         target.check_same_folder()?;
@@ -122,7 +122,7 @@ async fn backup(State(routes): State<StoreRoutes>, Query(target): Query<Target>)
     })
 }
 
-impl Target {
+impl BackupQuery {
     /// Rejects a target in a folder that the caller sees differently, such as the private /tmp of a service.
     fn check_same_folder(&self) -> Result<(), StoreError> {
         if self.folder.is_none() || self.folder == folder_of(&self.to) {
@@ -195,13 +195,13 @@ pub fn backup_in(tools: &StoreTools, to: &Path, passwords: &Path) -> Result<Valu
         return Err(StoreError::Options(format!("{} is not an absolute path", to.display())));
     }
     let passwords = match std::fs::read(passwords) {
-        Ok(content) => Passwords::File(content),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Passwords::Absent,
+        Ok(content) => BackupPasswords::File(content),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => BackupPasswords::Absent,
         Err(error) => return Err(StoreError::Options(cannot_read(passwords, &error))),
     };
     let bytes = tools.backup_with(to, &passwords)?;
     Ok(
-        json!({ "backup": to.display().to_string(), "file_bytes": bytes, "passwords": passwords != Passwords::Absent }),
+        json!({ "backup": to.display().to_string(), "file_bytes": bytes, "passwords": passwords != BackupPasswords::Absent }),
     )
 }
 
@@ -213,7 +213,7 @@ mod tests {
     fn a_backup_is_refused_where_the_gateway_sees_another_folder_than_whoever_asks() {
         let here = tempfile::tempdir().unwrap();
         let to = here.path().join("backup.db");
-        let asked = |folder: Option<String>| Target { to: to.clone(), folder }.check_same_folder();
+        let asked = |folder: Option<String>| BackupQuery { to: to.clone(), folder }.check_same_folder();
         assert!(asked(None).is_ok() && asked(folder_of(&to)).is_ok());
         // The same path, in a place of its own.
         let elsewhere = tempfile::tempdir().unwrap();
@@ -225,7 +225,7 @@ mod tests {
     fn a_folder_that_is_missing_is_not_made_where_only_the_gateway_sees_it() {
         let [here, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let [to, other] = [&here, &elsewhere].map(|place| place.path().join("new/backup.db"));
-        let asked = |folder| Target { to: to.clone(), folder }.check_same_folder();
+        let asked = |folder| BackupQuery { to: to.clone(), folder }.check_same_folder();
         assert!(folder_of(&to).is_some() && asked(folder_of(&to)).is_ok());
         assert!(asked(folder_of(&other)).is_err());
     }

@@ -22,7 +22,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tracing::info;
 
-use crate::http::authorize::{Actor, name, refuse};
+use crate::http::authorize::{Actor, name, reject};
 use crate::http::chunks;
 
 /// This program, also when another version of it was installed meanwhile.
@@ -34,13 +34,13 @@ const CHUNK_BYTES: usize = 16 << 10;
 
 /// What is needed to run `tidegate support` for this gateway.
 #[derive(Clone, Debug)]
-pub(crate) struct Source {
+pub(crate) struct SupportCommand {
     arguments: Arc<[OsString]>,
     socket: PathBuf,
     permit: Arc<Semaphore>,
 }
 
-impl Source {
+impl SupportCommand {
     /// `arguments` select the settings of the gateway behind `socket`.
     pub(crate) fn new(arguments: Arc<[OsString]>, socket: PathBuf) -> Self {
         Self { arguments, socket, permit: Arc::new(Semaphore::new(1)) }
@@ -48,7 +48,7 @@ impl Source {
 }
 
 /// The routes that operators may call.
-pub(crate) fn router(source: Source) -> Router {
+pub(crate) fn router(source: SupportCommand) -> Router {
     Router::new()
         .route("/api/v1/support", get(support))
         .route("/api/v1/config", get(configuration))
@@ -56,15 +56,18 @@ pub(crate) fn router(source: Source) -> Router {
 }
 
 /// The route `/arguments`. It is for the Unix socket only, because a `--set` may contain a password.
-pub(crate) fn socket_routes(source: Source) -> Router {
+pub(crate) fn socket_routes(source: SupportCommand) -> Router {
     Router::new().route("/arguments", get(arguments)).with_state(source)
 }
 
-async fn arguments(State(source): State<Source>) -> Json<Vec<String>> {
+async fn arguments(State(source): State<SupportCommand>) -> Json<Vec<String>> {
     Json(source.arguments.iter().map(|argument| argument.to_string_lossy().into_owned()).collect())
 }
 
-async fn support(State(source): State<Source>, by: Option<Extension<Actor>>) -> Result<impl IntoResponse> {
+async fn support(
+    State(source): State<SupportCommand>,
+    by: Option<Extension<Actor>>,
+) -> Result<impl IntoResponse> {
     let headers = [
         (header::CONTENT_TYPE, "application/gzip"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"tidegate-support.tar.gz\""),
@@ -74,15 +77,15 @@ async fn support(State(source): State<Source>, by: Option<Extension<Actor>>) -> 
     Ok((headers, body))
 }
 
-async fn configuration(State(source): State<Source>) -> Result<impl IntoResponse> {
+async fn configuration(State(source): State<SupportCommand>) -> Result<impl IntoResponse> {
     Ok(([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], run(&source, Some("--config-only")).await?))
 }
 
 /// Runs the command, with `more` as a further argument, and streams its output.
-async fn run(source: &Source, more: Option<&str>) -> Result<Body> {
+async fn run(source: &SupportCommand, more: Option<&str>) -> Result<Body> {
     let Ok(permit) = Arc::clone(&source.permit).try_acquire_owned() else {
         let error = "another support bundle is being written: try again in a moment";
-        return Err(refuse(StatusCode::TOO_MANY_REQUESTS, "busy", error).into());
+        return Err(reject(StatusCode::TOO_MANY_REQUESTS, "busy", error).into());
     };
     let child = Command::new(PROGRAM)
         .args(["support", "-"])
@@ -97,7 +100,7 @@ async fn run(source: &Source, more: Option<&str>) -> Result<Body> {
     let failed = |what: &str| {
         let error =
             format!("the support bundle could not be written: {what}; try tidegate support on the gateway");
-        refuse(StatusCode::SERVICE_UNAVAILABLE, "not_written", error)
+        reject(StatusCode::SERVICE_UNAVAILABLE, "not_written", error)
     };
     let mut child = child.map_err(|error| failed(&error.to_string()))?;
     let mut output = child.stdout.take().ok_or_else(|| failed("it has no output"))?;

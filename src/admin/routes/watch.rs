@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::no_answer;
-use crate::http::authorize::refuse;
+use super::no_response;
+use crate::http::authorize::reject;
 use crate::http::chunks;
-use crate::request::messages::{MessageRequest, Topics, WatchQuery, WatchUpdate};
+use crate::request::messages::{MessageRequest, TopicsResponse, WatchQuery, WatchUpdate};
 use crate::request::{Request, Requester};
 
 /// Longest watch.
@@ -37,15 +37,15 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
     Router::new().route("/api/v1/watch", get(watch)).with_state(broker)
 }
 
-async fn topics(State(broker): State<Requester>) -> Result<Json<Topics>> {
+async fn topics(State(broker): State<Requester>) -> Result<Json<TopicsResponse>> {
     let topics = broker.call(|reply| Request::Message(MessageRequest::Topics(reply))).await;
-    Ok(Json(Topics { api: 1, topics: topics.map_err(no_answer)? }))
+    Ok(Json(TopicsResponse { api: 1, topics: topics.map_err(no_response)? }))
 }
 
 async fn watch(State(broker): State<Requester>, Query(query): Query<WatchQuery>) -> Result<Response> {
-    let answer = broker.call(|reply| Request::Message(MessageRequest::Watch(query, reply))).await;
+    let outcome = broker.call(|reply| Request::Message(MessageRequest::Watch(query, reply))).await;
     let updates =
-        answer.map_err(no_answer)?.map_err(|error| refuse(StatusCode::CONFLICT, "not_watched", error))?;
+        outcome.map_err(no_response)?.map_err(|error| reject(StatusCode::CONFLICT, "not_watched", error))?;
     let (sender, events) = mpsc::channel(1);
     tokio::spawn(stream_events(updates, sender));
     Ok(chunks::event_stream(events))

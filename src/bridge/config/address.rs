@@ -3,7 +3,7 @@
 use tidegate_model::text::url::{Url, UrlError, authority, redacted};
 
 use super::LinkConfig;
-use super::kind::Kind;
+use super::kind::ProtocolKind;
 
 /// The path of a WebSocket whose URL has none.
 const PATH_DEFAULT: &str = "/mqtt";
@@ -140,7 +140,7 @@ fn request_path(url: &str, path: &str) -> Result<String, AddressError> {
 
 impl std::fmt::Display for Address {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}://{}", Kind::Mqtt.scheme(self.tls), self.authority())
+        write!(f, "{}://{}", ProtocolKind::Mqtt.scheme(self.tls), self.authority())
     }
 }
 

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use tidegate_model::Priority;
 
 use super::LinkConfig;
-use crate::targets::ProbeDepth;
+use crate::targets::HealthCheckDepth;
 
 /// The smallest and the largest budget.
 pub const BUDGET_BYTES: RangeInclusive<u64> = 100_000..=10_000_000_000_000;
@@ -67,9 +67,9 @@ impl LinkConfig {
 
     /// The settings of a test connection to the address `index`, and how far it goes. A captive portal accepts
     /// bare TCP, so without TLS the test logs in, under a client ID of its own and without a session.
-    pub fn route_test(&self, index: usize) -> Option<(Self, ProbeDepth)> {
+    pub fn route_test_config(&self, index: usize) -> Option<(Self, HealthCheckDepth)> {
         let address = self.addresses.get(index)?.clone();
-        let depth = if address.tls { ProbeDepth::Knock } else { ProbeDepth::Login };
+        let depth = if address.tls { HealthCheckDepth::Connect } else { HealthCheckDepth::Login };
         let config = Self {
             addresses: vec![address],
             websockets: vec![self.websocket(index).map(str::to_owned)],

@@ -1,7 +1,7 @@
 //! Mistakes in the configuration of a bridge. Each message names the remedy.
 
 use thiserror::Error;
-use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::bridge::VIA_PROPERTY;
 
 use super::rules::TOPIC_BYTES_MAX;
 use super::stamps::NAME_BYTES_MAX;

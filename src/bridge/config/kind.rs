@@ -11,7 +11,7 @@ use super::{LinkConfig, Rule};
 
 /// The protocol of a central broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Kind {
+pub enum ProtocolKind {
     /// MQTT.
     #[default]
     Mqtt,
@@ -21,7 +21,7 @@ pub enum Kind {
     Nats,
 }
 
-impl Kind {
+impl ProtocolKind {
     /// The protocol that the scheme of `url` names. MQTT if the scheme is unknown.
     pub fn of(url: &str) -> Self {
         match split_scheme(url).map(|(scheme, _)| scheme).as_deref() {
@@ -69,7 +69,7 @@ pub fn dotted(topic: &str) -> String {
 /// The first [`Mistake`].
 pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
     let kind = config.kind;
-    if kind == Kind::Mqtt {
+    if kind == ProtocolKind::Mqtt {
         return Ok(());
     }
     let name = kind.name();
@@ -83,7 +83,7 @@ pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
         let what = format!("{name} has no retained messages: write state_at = \"here\"");
         return Err(Mistake::at("state_at", what));
     }
-    if kind == Kind::Stomp && config.is_keep_alive_auto {
+    if kind == ProtocolKind::Stomp && config.is_keep_alive_auto {
         let what = "STOMP does not answer heart-beats, so the interval cannot be found by trying: write a \
                     duration below the timeout of the NAT on the way, such as \"4m\"";
         return Err(Mistake::at("keep_alive", what));
@@ -98,7 +98,8 @@ pub fn check(config: &LinkConfig) -> Result<(), Mistake> {
             Some(template) => ("remote_topic", template.fill("t")),
             None => ("remote_prefix", rule.remote_prefix.clone()),
         };
-        let checked = if kind == Kind::Stomp { check_destination(&text) } else { check_subject(&text, rule) };
+        let checked =
+            if kind == ProtocolKind::Stomp { check_destination(&text) } else { check_subject(&text, rule) };
         checked.map_err(|what| Mistake::at(&format!("out[{i}].{key}"), what))?;
     }
     Ok(())
@@ -128,10 +129,10 @@ fn check_subject(text: &str, rule: &Rule) -> Result<(), RuleError> {
 mod tests {
     use super::*;
     use crate::config::address::Address;
-    use crate::config::template::Template;
-    use crate::presence::Presence;
+    use crate::config::template::TopicTemplate;
+    use crate::presence::PresenceConfig;
 
-    fn config(kind: Kind, rule: Rule) -> LinkConfig {
+    fn config(kind: ProtocolKind, rule: Rule) -> LinkConfig {
         LinkConfig {
             name: "central".into(),
             client_id: "gateway-17".into(),
@@ -147,7 +148,7 @@ mod tests {
     }
 
     fn whole(text: &str) -> Rule {
-        Rule { remote_topic: Some(Template::parse(text).unwrap()), ..Rule::default() }
+        Rule { remote_topic: Some(TopicTemplate::parse(text).unwrap()), ..Rule::default() }
     }
 
     #[test]
@@ -167,24 +168,27 @@ mod tests {
     fn rules_that_the_kind_of_upstream_cannot_follow_are_refused_at_their_key() {
         let telling = Rule { topic_property: Some("topic".into()), ..prefix("/queue/") };
         for (kind, rule, key, part) in [
-            (Kind::Stomp, prefix(""), "out[0].remote_prefix", "/queue/NAME"),
-            (Kind::Stomp, prefix("sites/17/"), "out[0].remote_prefix", "/queue/NAME"),
-            (Kind::Stomp, whole("sites/17"), "out[0].remote_topic", "/queue/NAME"),
-            (Kind::Stomp, telling, "out[0].topic_property", "header `topic`"),
-            (Kind::Nats, prefix("sites/17/"), "out[0].remote_prefix", "'/'"),
-            (Kind::Nats, prefix("sites 17."), "out[0].remote_prefix", "' '"),
-            (Kind::Nats, prefix("sites..17."), "out[0].remote_prefix", "empty level"),
-            (Kind::Nats, whole("sites.17."), "out[0].remote_topic", "empty level"),
-            (Kind::Nats, whole("sites.>"), "out[0].remote_topic", "* or >"),
+            (ProtocolKind::Stomp, prefix(""), "out[0].remote_prefix", "/queue/NAME"),
+            (ProtocolKind::Stomp, prefix("sites/17/"), "out[0].remote_prefix", "/queue/NAME"),
+            (ProtocolKind::Stomp, whole("sites/17"), "out[0].remote_topic", "/queue/NAME"),
+            (ProtocolKind::Stomp, telling, "out[0].topic_property", "header `topic`"),
+            (ProtocolKind::Nats, prefix("sites/17/"), "out[0].remote_prefix", "'/'"),
+            (ProtocolKind::Nats, prefix("sites 17."), "out[0].remote_prefix", "' '"),
+            (ProtocolKind::Nats, prefix("sites..17."), "out[0].remote_prefix", "empty level"),
+            (ProtocolKind::Nats, whole("sites.17."), "out[0].remote_topic", "empty level"),
+            (ProtocolKind::Nats, whole("sites.>"), "out[0].remote_topic", "* or >"),
         ] {
             let found = crate::config::rules::check(&config(kind, rule)).unwrap_err();
             assert!(found.key.as_deref() == Some(key) && found.what.contains(part), "{found:?}");
         }
-        let coming = LinkConfig { inbound: vec![Rule::default()], ..config(Kind::Nats, prefix("")) };
+        let coming = LinkConfig { inbound: vec![Rule::default()], ..config(ProtocolKind::Nats, prefix("")) };
         assert_eq!(crate::config::rules::check(&coming).unwrap_err().key.as_deref(), Some("in[0]"));
-        let told = LinkConfig { presence: Some(Presence::default()), ..config(Kind::Nats, prefix("")) };
+        let told = LinkConfig {
+            presence: Some(PresenceConfig::default()),
+            ..config(ProtocolKind::Nats, prefix(""))
+        };
         assert_eq!(crate::config::rules::check(&told).unwrap_err().key.as_deref(), Some("state_at"));
-        let auto = LinkConfig { is_keep_alive_auto: true, ..config(Kind::Stomp, prefix("/queue/")) };
+        let auto = LinkConfig { is_keep_alive_auto: true, ..config(ProtocolKind::Stomp, prefix("/queue/")) };
         assert_eq!(crate::config::rules::check(&auto).unwrap_err().key.as_deref(), Some("keep_alive"));
     }
 
@@ -193,10 +197,10 @@ mod tests {
         for rule in
             [prefix("/queue/"), prefix("/exchange/amq.topic/site17."), whole("/queue/a"), whole("orders")]
         {
-            assert_eq!(crate::config::rules::check(&config(Kind::Stomp, rule)), Ok(()));
+            assert_eq!(crate::config::rules::check(&config(ProtocolKind::Stomp, rule)), Ok(()));
         }
         for rule in [prefix(""), prefix("sites.17."), prefix("x"), whole("sites.17"), whole("sites.%t")] {
-            assert_eq!(crate::config::rules::check(&config(Kind::Nats, rule)), Ok(()));
+            assert_eq!(crate::config::rules::check(&config(ProtocolKind::Nats, rule)), Ok(()));
         }
     }
 }

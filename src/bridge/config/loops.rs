@@ -2,15 +2,15 @@
 
 use tidegate_model::topic;
 
-use super::kind::Kind;
+use super::kind::ProtocolKind;
 use super::rules::{local_filter, remote_filter};
-use super::{LinkConfig, Protocol, Rule};
+use super::{LinkConfig, MqttVersion, Rule};
 
 /// Why the messages of `link` could loop with `mark_path = false`, if they could. `links` are all links of the
 /// gateway, because a message can leave through one bridge and return through another.
 pub fn loop_risk(link: &LinkConfig, links: &[LinkConfig]) -> Option<String> {
     // Skip all protocols but MQTT 5.0, which alone can carry the path mark.
-    if link.kind != Kind::Mqtt || link.protocol != Protocol::V5 {
+    if link.kind != ProtocolKind::Mqtt || link.protocol != MqttVersion::V5 {
         return None;
     }
     let is_deciding =

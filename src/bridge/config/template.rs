@@ -5,16 +5,16 @@
 //! `%%` is a percent sign. A user property can tell the topic instead.
 
 use tidegate_model::Message;
-use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::bridge::VIA_PROPERTY;
 use tidegate_model::text::url::encode;
 
 use super::error::RuleError;
 use super::rules::TOPIC_BYTES_MAX;
-use super::{Protocol, Rule};
+use super::{MqttVersion, Rule};
 
 /// A parsed `remote_topic`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Template {
+pub struct TopicTemplate {
     /// The text around the places where the topic goes; at least one.
     pieces: Vec<String>,
 }
@@ -24,7 +24,7 @@ pub struct Template {
 #[error("%{0} is not a placeholder: write %t for the topic, %% for a percent sign")]
 pub struct UnknownPlaceholder(String);
 
-impl Template {
+impl TopicTemplate {
     /// Parses `text`.
     ///
     /// # Errors
@@ -45,13 +45,13 @@ impl Template {
     }
 
     /// Whether the template contains `%t`, so that different topics stay different.
-    pub(crate) fn holds_topic(&self) -> bool {
+    pub(crate) fn contains_topic(&self) -> bool {
         self.pieces.len() > 1
     }
 
     /// The name at the central broker for `topic`.
     pub fn fill(&self, topic: &str) -> String {
-        if self.holds_topic() { self.pieces.join(&encode(topic)) } else { self.pieces[0].clone() }
+        if self.contains_topic() { self.pieces.join(&encode(topic)) } else { self.pieces[0].clone() }
     }
 
     /// A filter that matches every name that [`fill`](Self::fill) makes.
@@ -68,7 +68,7 @@ impl Rule {
     /// Whether RETAIN is forwarded. It is not if all local topics map to one remote topic, whose retained
     /// value would belong to none of them.
     pub fn keeps_retain(&self) -> bool {
-        self.retain && self.remote_topic.as_ref().is_none_or(Template::holds_topic)
+        self.retain && self.remote_topic.as_ref().is_none_or(TopicTemplate::contains_topic)
     }
 
     /// The message with its local topic in a user property, if the rule asks for it.
@@ -84,12 +84,12 @@ impl Rule {
 ///
 /// # Errors
 /// The key, what is wrong with it, and the remedy.
-pub(crate) fn check(rule: &Rule, protocol: Protocol) -> Result<(), (&'static str, RuleError)> {
+pub(crate) fn check(rule: &Rule, protocol: MqttVersion) -> Result<(), (&'static str, RuleError)> {
     if let Some(template) = &rule.remote_topic {
         check_topic(template, rule).map_err(|what| ("remote_topic", what))?;
     }
     if let Some(name) = &rule.topic_property {
-        if protocol == Protocol::V4 {
+        if protocol == MqttVersion::V4 {
             let remedy = "write %t into remote_topic, or set `protocol = 5`";
             return Err(("topic_property", RuleError::NeedsMqtt5 { remedy }));
         }
@@ -98,7 +98,7 @@ pub(crate) fn check(rule: &Rule, protocol: Protocol) -> Result<(), (&'static str
     Ok(())
 }
 
-fn check_topic(template: &Template, rule: &Rule) -> Result<(), RuleError> {
+fn check_topic(template: &TopicTemplate, rule: &Rule) -> Result<(), RuleError> {
     let text = template.pieces.join("%t");
     let shortest = template.fill("t").len();
     if !rule.remote_prefix.is_empty() {
@@ -135,32 +135,32 @@ mod tests {
 
     #[test]
     fn the_topic_is_one_percent_encoded_part_of_a_level() {
-        let template = Template::parse("devices/gw/messages/events/topic=%t&unit=100%%").unwrap();
+        let template = TopicTemplate::parse("devices/gw/messages/events/topic=%t&unit=100%%").unwrap();
         assert_eq!(
             template.fill("sensors/hall 1/ö&b"),
             "devices/gw/messages/events/topic=sensors%2Fhall%201%2F%C3%B6%26b&unit=100%"
         );
         assert_eq!(template.filter(), "devices/gw/messages/events/+");
-        assert!(template.holds_topic());
+        assert!(template.contains_topic());
     }
 
     #[test]
     fn a_whole_topic_takes_everything() {
-        let template = Template::parse("devices/gw/messages/events/").unwrap();
+        let template = TopicTemplate::parse("devices/gw/messages/events/").unwrap();
         assert_eq!(template.fill("sensors/a"), "devices/gw/messages/events/");
         assert_eq!(template.filter(), "devices/gw/messages/events/");
-        assert!(!template.holds_topic());
+        assert!(!template.contains_topic());
     }
 
     #[test]
     fn a_percent_sign_that_stands_for_nothing_is_refused() {
         for bad in ["a/%x", "a/%", "%T"] {
-            let said = Template::parse(bad).unwrap_err().to_string();
+            let said = TopicTemplate::parse(bad).unwrap_err().to_string();
             assert!(said.contains("%t for the topic"), "{said}");
         }
     }
     fn to(template: &str) -> Rule {
-        Rule { remote_topic: Some(Template::parse(template).unwrap()), ..Rule::default() }
+        Rule { remote_topic: Some(TopicTemplate::parse(template).unwrap()), ..Rule::default() }
     }
 
     fn telling(name: &str) -> Rule {
@@ -178,12 +178,17 @@ mod tests {
             (telling(""), "topic_property", "name of a user property"),
             (telling(VIA_PROPERTY), "topic_property", "choose another name"),
         ] {
-            let (at, what) = check(&rule, Protocol::V5).unwrap_err();
+            let (at, what) = check(&rule, MqttVersion::V5).unwrap_err();
             assert!(at == key && what.to_string().contains(part), "{at}: {what}");
         }
-        assert_eq!(check(&Rule { topic_property: Some("topic".into()), ..to("a/%t") }, Protocol::V5), Ok(()));
-        assert_eq!(check(&to("a/%t"), Protocol::V4), Ok(()));
-        assert!(check(&telling("topic"), Protocol::V4).unwrap_err().1.to_string().contains("protocol = 5"));
+        assert_eq!(
+            check(&Rule { topic_property: Some("topic".into()), ..to("a/%t") }, MqttVersion::V5),
+            Ok(())
+        );
+        assert_eq!(check(&to("a/%t"), MqttVersion::V4), Ok(()));
+        assert!(
+            check(&telling("topic"), MqttVersion::V4).unwrap_err().1.to_string().contains("protocol = 5")
+        );
     }
 
     #[test]

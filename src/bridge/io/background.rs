@@ -1,5 +1,5 @@
 //! All of a link's work that may block or compute for long. It runs on the background thread, and the link's
-//! task only hears of its [`Progress`].
+//! task only hears of its [`BackgroundEvent`].
 //!
 //! This is the task's only way to files, processes, name lookups and handshakes, so no method here may do such
 //! work on its caller's thread.
@@ -16,89 +16,89 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::Mutex;
 
 use super::LinkClock;
-use super::candidates::Candidates;
+use super::candidates::CandidateAddresses;
 pub(super) use super::connect::Lookup;
 use super::credential_watch::CredentialWatch;
 use super::credentials::fetch;
-pub(super) use super::credentials::{CredentialsError, Login};
-use super::dial::{DialStep, Dialer, Dialing, advance};
+pub(super) use super::credentials::{CredentialsError, FetchedLogin};
+use super::dial::{DialFuture, DialStep, Dialer, advance};
 use super::expiring_files::ExpiringFiles;
-use super::login_expiry::Expiries;
-use super::meter::Meter;
-use super::probe::{Probed, Prober};
+use super::health_check::{HealthCheckOutcome, HealthChecker};
+use super::login_expiry::CredentialExpiries;
+use super::meter::ByteMeter;
 use super::route::{RouteQuery, RouteWatch};
-use super::socket::Socket;
-use super::thread::{Job, Thread, Threads};
-use super::tunnel::Step;
+use super::socket::BufferedSocket;
+use super::thread::{LinkThreads, RuntimeThread, ThreadJob};
+use super::tunnel::HandshakeStep;
 use crate::config::LinkConfig;
-use crate::link::Routes;
-use crate::requests::Cause;
-use crate::targets::ProbeDepth;
+use crate::link::RouteInterfaces;
+use crate::requests::DisconnectCause;
+use crate::targets::HealthCheckDepth;
 
 /// What has happened in the background.
-pub(super) enum Progress {
+pub(super) enum BackgroundEvent {
     /// The attempt has its credentials, and looks the name up.
-    Credentials(Login),
+    Credentials(FetchedLogin),
     /// The attempt opens a TCP connection.
     Connecting,
     /// The attempt is at the handshake of TLS or WebSocket.
     Handshake,
     /// The attempt is over, and its connection is ready for the login.
-    Connected(Box<Socket>),
+    Connected(Box<BufferedSocket>),
     /// The attempt has failed, with this text for operators.
-    Failed(Cause, String),
+    Failed(DisconnectCause, String),
     /// The health check of the primary is over, and has taken `bytes` on the uplink.
-    Probed { error: Option<(Cause, String)>, bytes: u64, has_lost_session: bool },
+    HealthChecked { error: Option<(DisconnectCause, String)>, bytes: u64, has_lost_session: bool },
     /// The routes have changed, or are the first for a new peer.
-    Routes { routes: Routes, is_new_peer: bool },
+    Routes { routes: RouteInterfaces, is_new_peer: bool },
     /// The test of an unmetered route is over, with this error.
     RouteTested(Option<String>),
     /// A credential file has changed, or the clock was set.
     NewCredentials,
 }
 
-pub(super) struct Background {
+pub(super) struct BackgroundJobs {
     config: Arc<LinkConfig>,
-    threads: Threads,
+    threads: LinkThreads,
     lookup: Lookup,
-    meter: Meter,
+    meter: ByteMeter,
     clock: LinkClock,
     dialer: Dialer,
     /// The current step of the connection attempt.
-    dialing: Option<Dialing>,
+    dialing: Option<DialFuture>,
     /// The health checker of the primary. `None` before the first check, and while one runs.
-    prober: Option<Box<Prober>>,
-    probing: Option<Job<Probed>>,
+    health_checker: Option<Box<HealthChecker>>,
+    health_check: Option<ThreadJob<HealthCheckOutcome>>,
     credential_watch: Arc<Mutex<CredentialWatch>>,
-    watching: Option<Job<()>>,
+    watching: Option<ThreadJob<()>>,
     expiring_files: Arc<Mutex<ExpiringFiles>>,
     route_watch: Arc<Mutex<RouteWatch>>,
     route_query: RouteQuery,
     /// Whether the link has yet to get the routes for the peers of `route_query`.
     has_new_peers: bool,
-    routing: Option<Job<Routes>>,
-    route_test: Option<Job<Probed>>,
+    routing: Option<ThreadJob<RouteInterfaces>>,
+    route_test: Option<ThreadJob<HealthCheckOutcome>>,
 }
 
 /// Fetches credentials beside a working connection.
 pub(super) struct LoginSource {
     config: Arc<LinkConfig>,
-    thread: Thread,
+    thread: RuntimeThread,
 }
 
-impl Background {
+impl BackgroundJobs {
     pub(super) fn new(
         config: Arc<LinkConfig>,
         lookup: Lookup,
-        meter: Meter,
+        meter: ByteMeter,
         clock: LinkClock,
-        threads: Threads,
+        threads: LinkThreads,
     ) -> Self {
         let mut background = Self {
             dialer: Dialer::new(Arc::clone(&config), lookup.clone(), meter.clone()),
             dialing: None,
-            prober: None,
-            probing: None,
+            health_checker: None,
+            health_check: None,
             credential_watch: Arc::new(Mutex::new(CredentialWatch::new(&config))),
             watching: None,
             expiring_files: Arc::new(Mutex::new(ExpiringFiles::new(&config))),
@@ -118,18 +118,18 @@ impl Background {
     }
 
     /// Applies a reloaded list of addresses. The primary is the same, so the health checker stays.
-    pub(super) fn relist(&mut self, config: Arc<LinkConfig>) {
-        self.dialer.relist(Arc::clone(&config));
+    pub(super) fn reconfigure(&mut self, config: Arc<LinkConfig>) {
+        self.dialer.reconfigure(Arc::clone(&config));
         self.config = config;
     }
 
     /// Begins to connect to the address with this index. `renewed` are credentials that were fetched ahead.
-    pub(super) fn begin_attempt(&mut self, index: usize, renewed: Option<Login>) {
+    pub(super) fn begin_attempt(&mut self, index: usize, renewed: Option<FetchedLogin>) {
         self.watching = None;
         let watch = Arc::clone(&self.credential_watch);
         let fetching = self.dialer.credentials(index);
         self.dial(async move {
-            watch.lock().await.note();
+            watch.lock().await.record();
             match renewed {
                 Some(login) => DialStep::Credentials(index, login),
                 None => fetching.await,
@@ -147,32 +147,34 @@ impl Background {
     }
 
     /// Starts a health check of the primary. If an earlier one is still running, its result serves this request too.
-    pub(super) fn probe(&mut self, depth: ProbeDepth, login_history: &[Box<str>]) {
-        if self.probing.is_some() {
+    pub(super) fn check_health(&mut self, depth: HealthCheckDepth, login_history: &[Box<str>]) {
+        if self.health_check.is_some() {
             return;
         }
-        let prober = self.prober.take().unwrap_or_else(|| {
-            Box::new(Prober::new(
+        let health_checker = self.health_checker.take().unwrap_or_else(|| {
+            Box::new(HealthChecker::new(
                 Arc::clone(&self.config),
                 self.lookup.clone(),
                 self.meter.clone(),
                 self.clock,
             ))
         });
-        self.probing = Some(self.threads.background.run(prober.start(depth, login_history)));
+        self.health_check = Some(self.threads.background.run(health_checker.start(depth, login_history)));
     }
 
     /// Tests the address with this index over an unmetered route.
     #[cold]
     pub(super) fn test_route(&mut self, index: usize, login_history: &[Box<str>]) {
-        let Some((config, depth)) = self.config.route_test(index) else { return };
-        let mut prober = Prober::new(Arc::new(config), self.lookup.clone(), self.meter.clone(), self.clock);
-        prober.keep_to_unmetered();
-        self.route_test = Some(self.threads.background.run(Box::new(prober).start(depth, login_history)));
+        let Some((config, depth)) = self.config.route_test_config(index) else { return };
+        let mut health_checker =
+            HealthChecker::new(Arc::new(config), self.lookup.clone(), self.meter.clone(), self.clock);
+        health_checker.keep_to_unmetered();
+        self.route_test =
+            Some(self.threads.background.run(Box::new(health_checker).start(depth, login_history)));
     }
 
     /// Waits in the background until the routes differ from the `known` ones.
-    fn watch_routes(&mut self, known: Option<Routes>) {
+    fn watch_routes(&mut self, known: Option<RouteInterfaces>) {
         let watch = Arc::clone(&self.route_watch);
         let query = self.route_query.clone();
         let config = Arc::clone(&self.config);
@@ -181,7 +183,7 @@ impl Background {
     }
 
     /// Watches the routes to the addresses that the attempt has found.
-    fn watch_peers(&mut self, found: &Candidates) {
+    fn watch_peers(&mut self, found: &CandidateAddresses) {
         // Watch only the first two addresses, which cover both IP families if the name has both.
         let peers: Vec<SocketAddr> = found.untried().take(2).copied().collect();
         if peers != self.route_query.peers {
@@ -191,7 +193,7 @@ impl Background {
         }
     }
 
-    /// Begins or ends the watch for [new credentials](Progress::NewCredentials).
+    /// Begins or ends the watch for [new credentials](BackgroundEvent::NewCredentials).
     #[inline]
     pub(super) fn watch_credentials(&mut self, is_wanted: bool) {
         if !is_wanted {
@@ -204,7 +206,7 @@ impl Background {
     }
 
     /// Reads when the token and the client certificate expire that are in the files now.
-    pub(super) fn expiries(&self) -> Job<Expiries> {
+    pub(super) fn expiries(&self) -> ThreadJob<CredentialExpiries> {
         let files = Arc::clone(&self.expiring_files);
         self.threads.background.run(async move { files.lock().await.read() })
     }
@@ -214,22 +216,24 @@ impl Background {
     }
 
     /// Waits for progress. Cancel-safe.
-    pub(super) fn progress(&mut self) -> impl Future<Output = Progress> {
+    pub(super) fn progress(&mut self) -> impl Future<Output = BackgroundEvent> {
         poll_fn(|cx| {
-            if let Poll::Ready(progress) = self.poll_probe(cx) {
+            if let Poll::Ready(progress) = self.poll_health_check(cx) {
                 return Poll::Ready(progress);
             }
             if let Poll::Ready(routes) = poll_done(&mut self.routing, cx) {
                 self.watch_routes(Some(routes.clone()));
                 let is_new_peer = std::mem::take(&mut self.has_new_peers);
-                return Poll::Ready(Progress::Routes { routes, is_new_peer });
+                return Poll::Ready(BackgroundEvent::Routes { routes, is_new_peer });
             }
-            if let Poll::Ready((mut prober, result)) = poll_done(&mut self.route_test, cx) {
-                prober.take_bytes();
-                return Poll::Ready(Progress::RouteTested(result.err().map(|error| error.to_string())));
+            if let Poll::Ready((mut health_checker, result)) = poll_done(&mut self.route_test, cx) {
+                health_checker.take_bytes();
+                return Poll::Ready(BackgroundEvent::RouteTested(
+                    result.err().map(|error| error.to_string()),
+                ));
             }
             if poll_done(&mut self.watching, cx).is_ready() {
-                return Poll::Ready(Progress::NewCredentials);
+                return Poll::Ready(BackgroundEvent::NewCredentials);
             }
             loop {
                 let step = ready!(poll_done(&mut self.dialing, cx));
@@ -240,23 +244,23 @@ impl Background {
         })
     }
 
-    fn poll_probe(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
-        let (prober, result) = ready!(poll_done(&mut self.probing, cx));
-        debug_assert!(self.prober.is_none(), "a running health check owns the only health checker");
-        let prober = self.prober.insert(prober);
-        Poll::Ready(Progress::Probed {
+    fn poll_health_check(&mut self, cx: &mut Context<'_>) -> Poll<BackgroundEvent> {
+        let (health_checker, result) = ready!(poll_done(&mut self.health_check, cx));
+        debug_assert!(self.health_checker.is_none(), "a running health check owns the only health checker");
+        let health_checker = self.health_checker.insert(health_checker);
+        Poll::Ready(BackgroundEvent::HealthChecked {
             error: result.err().map(|error| (error.cause(), error.to_string())),
-            bytes: prober.take_bytes(),
-            has_lost_session: prober.take_lost_session(),
+            bytes: health_checker.take_bytes(),
+            has_lost_session: health_checker.take_lost_session(),
         })
     }
 
     /// Starts the step that follows the one that is `done`. `None`: that is no news for the link.
-    fn continue_attempt(&mut self, done: DialStep) -> Option<Progress> {
+    fn continue_attempt(&mut self, done: DialStep) -> Option<BackgroundEvent> {
         match done {
             DialStep::Credentials(index, login) => {
                 self.dial(self.dialer.resolve(index));
-                Some(Progress::Credentials(login))
+                Some(BackgroundEvent::Credentials(login))
             }
             DialStep::Resolved(index, found) => {
                 if found.is_untouched() {
@@ -265,18 +269,20 @@ impl Background {
                 // Run the TCP connect on the link's own thread, unlike the other steps, so that the socket
                 // belongs to it.
                 self.dialing = Some(self.dialer.connect(index, found, self.threads.clone()));
-                Some(Progress::Connecting)
+                Some(BackgroundEvent::Connecting)
             }
             DialStep::Reached(tunnel, stream) => {
                 let Some(step) = tunnel.next() else {
                     self.route_query.connection = tunnel.tcp.ends();
                     self.watch_routes(None);
-                    return Some(Progress::Connected(Box::new(Socket::over(tunnel.tcp, stream))));
+                    return Some(BackgroundEvent::Connected(Box::new(BufferedSocket::over(
+                        tunnel.tcp, stream,
+                    ))));
                 };
                 self.dial(advance(tunnel, step, stream));
-                (step != Step::Proxy).then_some(Progress::Handshake)
+                (step != HandshakeStep::Proxy).then_some(BackgroundEvent::Handshake)
             }
-            DialStep::Failed(error) => Some(Progress::Failed(error.cause(), error.to_string())),
+            DialStep::Failed(error) => Some(BackgroundEvent::Failed(error.cause(), error.to_string())),
         }
     }
 
@@ -290,7 +296,7 @@ impl LoginSource {
     pub(super) fn fetch_after(
         &self,
         pause: impl Future<Output = ()> + Send + 'static,
-    ) -> Job<Result<Login, CredentialsError>> {
+    ) -> ThreadJob<Result<FetchedLogin, CredentialsError>> {
         let config = Arc::clone(&self.config);
         self.thread.run(async move {
             pause.await;

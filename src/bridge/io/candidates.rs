@@ -7,19 +7,19 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use super::error::{AddressFailure, ConnectError, DialError};
-use super::tunnel::Step;
-use crate::requests::Cause;
+use super::tunnel::HandshakeStep;
+use crate::requests::DisconnectCause;
 
 /// The most IPv6 addresses that are tried, and the most IPv4 addresses.
 const ADDRESSES_PER_FAMILY_MAX: usize = 8;
 
 /// Call [`take_next`](Self::take_next) and [`failed`](Self::failed) in turns, until an address works.
-pub struct Candidates {
+pub struct CandidateAddresses {
     untried: VecDeque<SocketAddr>,
     furthest: Option<Box<AddressFailure>>,
 }
 
-impl Candidates {
+impl CandidateAddresses {
     /// The families alternate, so that a broken one does not shut the other out (RFC 8305, section 4). The
     /// resolver's first choice stays first.
     pub fn new(found: &[SocketAddr]) -> Self {
@@ -43,7 +43,7 @@ impl Candidates {
     }
 
     /// Records that `step` has failed at `peer`.
-    pub fn failed(&mut self, peer: SocketAddr, step: Step, error: DialError) {
+    pub fn failed(&mut self, peer: SocketAddr, step: HandshakeStep, error: DialError) {
         let response = Response::of(&error);
         match &mut self.furthest {
             Some(kept) if (kept.step, Response::of(&kept.error)) > (step, response) => {
@@ -51,8 +51,8 @@ impl Candidates {
                 // certificate must not cause the long backoff. The price is more handshakes if the others never
                 // return.
                 let may_be_outage = matches!(response, Response::Silence | Response::Error);
-                if may_be_outage && kept.cause == Cause::LoginRefused {
-                    kept.cause = Cause::Unavailable;
+                if may_be_outage && kept.cause == DisconnectCause::LoginRejected {
+                    kept.cause = DisconnectCause::Unavailable;
                 }
             }
             furthest => {
@@ -91,7 +91,7 @@ impl Response {
             DialError::Connect(ConnectError::Timeout { .. })
             | DialError::ProxyTimeout { .. }
             | DialError::HandshakeTimeout { .. } => Self::Silence,
-            _ if error.cause() == Cause::LoginRefused => Self::Rejection,
+            _ if error.cause() == DisconnectCause::LoginRejected => Self::Rejection,
             _ => Self::Error,
         }
     }
@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn the_families_alternate_with_eight_addresses_each() {
-        let order = |found: &[SocketAddr]| Candidates::new(found).untried().copied().collect::<Vec<_>>();
+        let order =
+            |found: &[SocketAddr]| CandidateAddresses::new(found).untried().copied().collect::<Vec<_>>();
         let many: Vec<_> = (0..20).map(v6).chain((0..20).map(v4)).collect();
         assert_eq!(order(&many), (0..8).flat_map(|n| [v6(n), v4(n)]).collect::<Vec<_>>());
         assert_eq!(order(&[v4(1), v4(2), v4(3), v6(1)]), [v4(1), v6(1), v4(2), v4(3)]);
@@ -121,29 +122,34 @@ mod tests {
 
     #[test]
     fn the_error_that_tells_most_is_kept_and_a_node_that_is_down_keeps_the_pause_short() {
-        let tcp = |kind: ErrorKind| (Step::Tcp, DialError::from(ConnectError::Failed(v4(1), kind.into())));
+        let tcp =
+            |kind: ErrorKind| (HandshakeStep::Tcp, DialError::from(ConnectError::Failed(v4(1), kind.into())));
         let no_route = || {
             let error = ErrorKind::NetworkUnreachable.into();
-            (Step::Tcp, DialError::from(ConnectError::NoRoute { address: v4(1), interface: None, error }))
+            (
+                HandshakeStep::Tcp,
+                DialError::from(ConnectError::NoRoute { address: v4(1), interface: None, error }),
+            )
         };
         let down = || tcp(ErrorKind::ConnectionRefused);
-        let silent =
-            || (Step::Tls, DialError::HandshakeTimeout { step: "TLS", host: "dc".into(), millis: 1 });
+        let silent = || {
+            (HandshakeStep::Tls, DialError::HandshakeTimeout { step: "TLS", host: "dc".into(), millis: 1 })
+        };
         let rejected = || {
             let error = std::io::Error::other(rustls::Error::from(rustls::CertificateError::UnknownIssuer));
-            (Step::Tls, DialError::from(TlsError::Handshake { name: "dc".into(), error }))
+            (HandshakeStep::Tls, DialError::from(TlsError::Handshake { name: "dc".into(), error }))
         };
         for (failures, text, cause) in [
-            ([rejected(), no_route()], "unknown CA", Cause::LoginRefused),
-            ([no_route(), rejected()], "unknown CA", Cause::LoginRefused),
-            ([rejected(), rejected()], "unknown CA", Cause::LoginRefused),
-            ([rejected(), down()], "unknown CA", Cause::Unavailable),
-            ([rejected(), silent()], "unknown CA", Cause::Unavailable),
-            ([silent(), down()], "did not answer", Cause::Unreachable),
-            ([down(), no_route()], "refused", Cause::Unreachable),
-            ([no_route(), no_route()], "this gateway has no route", Cause::NoRoute),
+            ([rejected(), no_route()], "unknown CA", DisconnectCause::LoginRejected),
+            ([no_route(), rejected()], "unknown CA", DisconnectCause::LoginRejected),
+            ([rejected(), rejected()], "unknown CA", DisconnectCause::LoginRejected),
+            ([rejected(), down()], "unknown CA", DisconnectCause::Unavailable),
+            ([rejected(), silent()], "unknown CA", DisconnectCause::Unavailable),
+            ([silent(), down()], "did not answer", DisconnectCause::Unreachable),
+            ([down(), no_route()], "refused", DisconnectCause::Unreachable),
+            ([no_route(), no_route()], "this gateway has no route", DisconnectCause::NoRoute),
         ] {
-            let mut candidates = Candidates::new(&[]);
+            let mut candidates = CandidateAddresses::new(&[]);
             for (step, error) in failures {
                 candidates.failed(v4(1), step, error);
             }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tidegate_files::system_clock::date;
 use tidegate_model::Wall;
-use tidegate_model::link::placement::fnv;
+use tidegate_model::bridge::placement::fnv;
 use tokio::time::sleep_until;
 
 use crate::config::LinkConfig;
@@ -23,7 +23,7 @@ const CONTENT_BYTES_MAX: u64 = 1 << 20;
 /// Inode, length and ctime, which a new owner or mode changes too. `None`: the file is missing.
 pub(super) type FileState = Option<(u64, u64, i64, i64)>;
 
-/// Watches the credential files and the clock. Call [`note`](Self::note) before an attempt reads the files.
+/// Watches the credential files and the clock. Call [`record`](Self::record) before an attempt reads the files.
 #[derive(Debug)]
 pub(crate) struct CredentialWatch {
     /// Each watched file, with its metadata and the hash of its content.
@@ -45,21 +45,21 @@ impl CredentialWatch {
 
     /// Records the files and the date. Returns whether a file has changed or the clock was set since the last
     /// call.
-    pub(crate) fn note(&mut self) -> bool {
-        self.note_at(Instant::now(), date())
+    pub(crate) fn record(&mut self) -> bool {
+        self.record_at(Instant::now(), date())
     }
 
     /// Completes when something has changed. Cancel-safe.
     pub(crate) async fn changed(&mut self) {
         loop {
             sleep_until((self.checked.0 + CHECK_EVERY).into()).await;
-            if self.note() {
+            if self.record() {
                 return;
             }
         }
     }
 
-    fn note_at(&mut self, now: Instant, date: Wall) -> bool {
+    fn record_at(&mut self, now: Instant, date: Wall) -> bool {
         let (then, before) = std::mem::replace(&mut self.checked, (now, date));
         let expected = before.0.saturating_add(now.duration_since(then).as_millis() as u64);
         let mut has_changed = expected.abs_diff(date.0) >= JUMP_MILLIS_MIN;
@@ -101,15 +101,18 @@ mod tests {
         let config = LinkConfig { password_file, azure_key_file, tls, ..LinkConfig::default() };
         let mut watch = CredentialWatch::new(&config);
         let start = Instant::now();
-        let mut note = |secs, date| watch.note_at(start + Duration::from_secs(secs), Wall(date));
-        note(0, 0);
+        let mut record = |secs, date| watch.record_at(start + Duration::from_secs(secs), Wall(date));
+        record(0, 0);
         for (name, content) in names.into_iter().flat_map(|name| [(name, "old"), (name, "longer")]) {
             std::fs::write(folder.path().join(name), content).unwrap();
-            assert_eq!([note(0, 0), note(0, 0)], [true, false], "{name}");
+            assert_eq!([record(0, 0), record(0, 0)], [true, false], "{name}");
             std::fs::write(folder.path().join("new"), content).unwrap();
             std::fs::rename(folder.path().join("new"), folder.path().join(name)).unwrap();
-            assert!(!note(0, 0), "{name} has the same content");
+            assert!(!record(0, 0), "{name} has the same content");
         }
-        assert_eq!([note(60, 60_100), note(61, 1 << 40), note(62, (1 << 40) + 1_000)], [false, true, false]);
+        assert_eq!(
+            [record(60, 60_100), record(61, 1 << 40), record(62, (1 << 40) + 1_000)],
+            [false, true, false]
+        );
     }
 }

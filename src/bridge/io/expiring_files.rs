@@ -8,7 +8,7 @@ use tidegate_files::certificates::validity;
 
 use super::credential_watch::{FileState, file_state};
 use super::credentials::password;
-use super::login_expiry::Expiries;
+use super::login_expiry::CredentialExpiries;
 use crate::config::LinkConfig;
 use crate::token;
 
@@ -26,10 +26,10 @@ impl ExpiringFiles {
     }
 
     /// Looks at the files now.
-    pub(super) fn read(&mut self) -> Expiries {
+    pub(super) fn read(&mut self) -> CredentialExpiries {
         self.password_file.refresh(|path| token::expiry(&password("password_file", None, Some(path)).ok()?));
         self.cert_file.refresh(|path| Some(validity(path)?.until));
-        Expiries { token: self.password_file.until, certificate: self.cert_file.until }
+        CredentialExpiries { token: self.password_file.until, certificate: self.cert_file.until }
     }
 }
 

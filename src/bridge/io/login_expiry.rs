@@ -6,14 +6,14 @@ use std::time::Duration;
 use tidegate_model::{Mono, Wall};
 
 use crate::config::LinkConfig;
-use crate::token::Token;
+use crate::token::ExpiringToken;
 
 /// How long a reading of the files is used.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// When the contents of the files expire, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Expiries {
+pub(super) struct CredentialExpiries {
     pub token: Option<u64>,
     pub certificate: Option<u64>,
 }
@@ -23,7 +23,7 @@ pub(super) struct Expiries {
 pub(super) struct LoginExpiry {
     has_password_file: bool,
     has_cert_file: bool,
-    files: Expiries,
+    files: CredentialExpiries,
     check_due: Mono,
     /// The expiries that had passed when the central broker accepted the latest login.
     tolerated: [Option<u64>; 2],
@@ -34,7 +34,7 @@ impl LoginExpiry {
         Self {
             has_password_file: config.password_file.is_some(),
             has_cert_file: config.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some()),
-            files: Expiries::default(),
+            files: CredentialExpiries::default(),
             check_due: Mono(0),
             tolerated: [None; 2],
         }
@@ -48,14 +48,14 @@ impl LoginExpiry {
         self.check_due <= now
     }
 
-    pub(super) fn set_files(&mut self, files: Expiries, now: Mono) {
+    pub(super) fn set_files(&mut self, files: CredentialExpiries, now: Mono) {
         self.files = files;
         self.check_due = now + CHECK_INTERVAL;
     }
 
     /// `token` is the one in use. It counts unless the file has another, since a newer one from a command
     /// would have replaced it. `date` is `None` while the clock is unset.
-    pub(super) fn is_expired(&self, token: Option<Token>, date: Option<Wall>, now: Mono) -> bool {
+    pub(super) fn is_expired(&self, token: Option<ExpiringToken>, date: Option<Wall>, now: Mono) -> bool {
         // Treat a password file without a token as expired: a failed renewal script may have emptied it.
         let is_token_missing = token.is_some() && self.has_password_file && self.files.token.is_none();
         let mut passed = self.passed_expiries(token, date, now).into_iter().flatten();
@@ -64,15 +64,20 @@ impl LoginExpiry {
 
     /// Records an accepted login. If that seemed expired, the gateway's date is ahead, or the central broker
     /// does not check.
-    pub(super) fn logged_in(&mut self, token: Option<Token>, date: Option<Wall>, now: Mono) {
+    pub(super) fn logged_in(&mut self, token: Option<ExpiringToken>, date: Option<Wall>, now: Mono) {
         self.tolerated = self.passed_expiries(token, date, now);
     }
 
     /// The expiries of the token and of the certificate, each if it has passed.
-    fn passed_expiries(&self, token: Option<Token>, date: Option<Wall>, now: Mono) -> [Option<u64>; 2] {
+    fn passed_expiries(
+        &self,
+        token: Option<ExpiringToken>,
+        date: Option<Wall>,
+        now: Mono,
+    ) -> [Option<u64>; 2] {
         let date = date.map_or(0, |date| date.0);
         let date = token.map_or(date, |token| token.best_date(date, now));
-        let token_until = self.files.token.or(token.map(Token::until));
+        let token_until = self.files.token.or(token.map(ExpiringToken::until));
         [token_until, self.files.certificate].map(|until| until.filter(|until| *until < date))
     }
 }
@@ -98,8 +103,13 @@ mod tests {
         params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
     }
 
-    fn in_use(password: &str) -> Option<Token> {
-        Token::new(password, Some(Validity { from: 0, until: token::expiry(password)? }), None, Mono(0))
+    fn in_use(password: &str) -> Option<ExpiringToken> {
+        ExpiringToken::new(
+            password,
+            Some(Validity { from: 0, until: token::expiry(password)? }),
+            None,
+            Mono(0),
+        )
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use memchr::memchr;
 use tokio::io::{AsyncRead, ReadBuf, join, split};
 
-use super::socket::{Wire, unread};
+use super::socket::{ByteStream, unread};
 use super::tls::{TlsClient, TlsError};
 use crate::config::TlsConfig;
 
@@ -26,10 +26,10 @@ const INFO_BYTES_MAX: usize = 64 << 10;
 /// As [`TlsClient::handshake`].
 pub async fn handshake(
     client: &TlsClient,
-    stream: Box<dyn Wire>,
+    stream: Box<dyn ByteStream>,
     host: &str,
     tls: Option<&TlsConfig>,
-) -> Result<Box<dyn Wire>, TlsError> {
+) -> Result<Box<dyn ByteStream>, TlsError> {
     let (below, writer) = split(stream);
     let reader = SkipInfo { below, info: Vec::new(), is_done: false };
     let mut stream = client.handshake(join(reader, writer), host, tls).await?;

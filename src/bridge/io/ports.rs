@@ -14,26 +14,26 @@ use tokio::time::timeout;
 use super::port::{PortRequests, port};
 
 /// Open ports. Dropping them ends the connections of the bridge's sessions.
-pub(crate) struct Ports {
-    pub commands: Commands,
-    pub events: Events,
+pub(crate) struct LinkPorts {
+    pub commands: PortCommands,
+    pub events: PortEvents,
 }
 
 /// What the bridge tells the broker.
-pub(crate) struct Commands {
+pub(crate) struct PortCommands {
     open: Vec<(Priority, Sender<ClientCommand>)>,
     /// A command that found its port full.
     stalled: Option<(Priority, ClientCommand)>,
 }
 
 /// What the broker tells the bridge.
-pub(crate) struct Events {
+pub(crate) struct PortEvents {
     open: Vec<(Priority, Receiver<ClientEvent>)>,
     /// The index of the port that is polled first. It rotates, so that no port starves the others.
     first: usize,
 }
 
-impl Ports {
+impl LinkPorts {
     /// Opens a port for each priority, with room for `window` deliveries. `None`: the driver has stopped.
     pub(crate) async fn ask(priorities: &[Priority], window: u16, requests: &PortRequests) -> Option<Self> {
         let mut commands = Vec::new();
@@ -45,8 +45,8 @@ impl Ports {
             events.push((*priority, own.events));
         }
         Some(Self {
-            commands: Commands { open: commands, stalled: None },
-            events: Events { open: events, first: 0 },
+            commands: PortCommands { open: commands, stalled: None },
+            events: PortEvents { open: events, first: 0 },
         })
     }
 
@@ -63,7 +63,7 @@ impl Ports {
     }
 }
 
-impl Events {
+impl PortEvents {
     /// Waits for events, and appends up to `at_most` from one port. Returns that port's priority and the
     /// count, which is 0 if the broker has closed the port.
     pub(crate) async fn receive(
@@ -85,7 +85,7 @@ impl Events {
     }
 }
 
-impl Commands {
+impl PortCommands {
     /// Passes commands on until one finds its port full.
     pub(crate) fn tell(&mut self, mut next: impl FnMut() -> Option<(Priority, ClientCommand)>) {
         while let Some((priority, command)) = self.stalled.take().or_else(&mut next) {
@@ -135,9 +135,9 @@ mod tests {
     use super::*;
     use crate::io::port::PortPeer;
 
-    async fn two_ports() -> (Ports, [PortPeer; 2]) {
+    async fn two_ports() -> (LinkPorts, [PortPeer; 2]) {
         let (requests, mut peers) = tokio::sync::mpsc::channel(2);
-        let ports = Ports::ask(&[Priority::Normal, Priority::High], 1, &requests).await.unwrap();
+        let ports = LinkPorts::ask(&[Priority::Normal, Priority::High], 1, &requests).await.unwrap();
         (ports, [(); 2].map(|()| peers.try_recv().unwrap()))
     }
 

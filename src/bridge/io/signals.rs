@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use crate::status::LinkStatus;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Signal {
+pub(super) enum LinkSignal {
     /// An operator has asked for a retry.
     Retry,
     /// The status has a health report, a reload or a new configuration.
@@ -20,23 +20,23 @@ pub(super) enum Signal {
     Shutdown,
 }
 
-pub(super) struct Signals {
+pub(super) struct LinkSignals {
     status: Arc<LinkStatus>,
     /// `None`: the shutdown has been signalled.
     shutdown: Option<watch::Receiver<bool>>,
-    wait: Pin<Box<dyn Future<Output = Signal> + Send>>,
+    wait: Pin<Box<dyn Future<Output = LinkSignal> + Send>>,
 }
 
-impl Signals {
+impl LinkSignals {
     pub(super) fn new(status: Arc<LinkStatus>, shutdown: watch::Receiver<bool>) -> Self {
         let shutdown = Some(shutdown);
         Self { wait: Box::pin(wait(Arc::clone(&status), shutdown.clone())), status, shutdown }
     }
 
     /// Waits for the next signal. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Signal {
+    pub(super) async fn next(&mut self) -> LinkSignal {
         let signal = self.wait.as_mut().await;
-        if signal == Signal::Shutdown {
+        if signal == LinkSignal::Shutdown {
             self.shutdown = None;
         }
         self.wait = Box::pin(wait(Arc::clone(&self.status), self.shutdown.clone()));
@@ -44,7 +44,7 @@ impl Signals {
     }
 }
 
-async fn wait(status: Arc<LinkStatus>, shutdown: Option<watch::Receiver<bool>>) -> Signal {
+async fn wait(status: Arc<LinkStatus>, shutdown: Option<watch::Receiver<bool>>) -> LinkSignal {
     let stop = async {
         match shutdown {
             Some(mut shutdown) => stop_asked(&mut shutdown).await,
@@ -52,9 +52,9 @@ async fn wait(status: Arc<LinkStatus>, shutdown: Option<watch::Receiver<bool>>) 
         }
     };
     tokio::select! {
-        () = status.retry_asked() => Signal::Retry,
-        () = status.has_news() => Signal::News,
-        () = stop => Signal::Shutdown,
+        () = status.retry_asked() => LinkSignal::Retry,
+        () = status.has_news() => LinkSignal::News,
+        () = stop => LinkSignal::Shutdown,
     }
 }
 

@@ -12,8 +12,8 @@ use socket2::{SockRef, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::meter::{LOCAL_MAX, Meter, Tally};
-use super::sock_diag::{Reading, Request};
+use super::meter::{ByteMeter, ConnectionTally, LOCAL_MAX};
+use super::sock_diag::{SockDiagRequest, SocketReading};
 use crate::WireBytes;
 
 /// Reads of a new connection after each of which the kernel is asked. A peer that rejects a handshake or a
@@ -22,12 +22,12 @@ const CHECKED_READS: u8 = 8;
 
 /// The two ends of a TCP connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Ends {
+pub struct ConnectionAddresses {
     pub local: SocketAddr,
     pub peer: SocketAddr,
 }
 
-/// A TCP connection whose bytes count in a [`Meter`], while its interface is metered.
+/// A TCP connection whose bytes count in a [`ByteMeter`], while its interface is metered.
 #[derive(Debug)]
 pub struct MeteredStream {
     stream: TcpStream,
@@ -44,10 +44,10 @@ impl MeteredStream {
         socket: TcpSocket,
         peer: SocketAddr,
         interface: Option<String>,
-        meter: &Meter,
+        meter: &ByteMeter,
     ) -> io::Result<Self> {
         let state = State {
-            tally: Tally::new(peer.is_ipv4()),
+            tally: ConnectionTally::new(peer.is_ipv4()),
             phase: Phase::Connecting,
             is_metered: meter.counts(interface.as_deref()),
             interface,
@@ -143,14 +143,14 @@ impl TcpHandle {
     }
 
     /// The whole reading behind [`unacked_bytes`](Self::unacked_bytes).
-    pub fn reading(&self) -> Option<Reading> {
+    pub fn reading(&self) -> Option<SocketReading> {
         self.0.as_ref()?.read_kernel()
     }
 
     /// The addresses of the connection, while it is open.
-    pub fn ends(&self) -> Option<Ends> {
+    pub fn ends(&self) -> Option<ConnectionAddresses> {
         let socket = self.0.as_ref()?.socket.as_ref()?;
-        Some(Ends {
+        Some(ConnectionAddresses {
             local: socket.local_addr().ok()?.as_socket()?,
             peer: socket.peer_addr().ok()?.as_socket()?,
         })
@@ -210,15 +210,15 @@ struct Connection {
     socket: Option<Socket>,
     peer: SocketAddr,
     /// Made at the first reading, when the socket has its own address.
-    request: OnceLock<Option<Request>>,
-    meter: Meter,
+    request: OnceLock<Option<SockDiagRequest>>,
+    meter: ByteMeter,
     state: Mutex<State>,
     began: Instant,
 }
 
 #[derive(Debug)]
 struct State {
-    tally: Tally,
+    tally: ConnectionTally,
     phase: Phase,
     interface: Option<String>,
     is_metered: bool,
@@ -243,17 +243,17 @@ impl Connection {
                 None => state.tally.handle_connected(elapsed),
                 // Count no bytes for an immediate local error such as a missing route, since no SYN has left.
                 Some(kind) if kind != io::ErrorKind::ConnectionRefused && elapsed < LOCAL_MAX => {}
-                Some(_) => state.tally.handle_refused(elapsed),
+                Some(_) => state.tally.handle_rejected(elapsed),
             }
         });
     }
 
-    fn ask_kernel(&self) -> Option<Reading> {
-        self.request.get_or_init(|| Request::new(self.socket.as_ref()?, self.peer)).as_ref()?.read()
+    fn ask_kernel(&self) -> Option<SocketReading> {
+        self.request.get_or_init(|| SockDiagRequest::new(self.socket.as_ref()?, self.peer)).as_ref()?.read()
     }
 
     /// Takes a reading from the kernel, and corrects the tally with it.
-    fn read_kernel(&self) -> Option<Reading> {
+    fn read_kernel(&self) -> Option<SocketReading> {
         let reading = self.ask_kernel()?;
         if let Some(counters) = &reading.counters {
             self.change(|state| state.tally.handle_reading(counters));
@@ -285,7 +285,7 @@ impl Drop for Connection {
         match self.change(|state| state.phase) {
             Phase::Connecting => {
                 let counters = self.ask_kernel().and_then(|reading| reading.counters);
-                self.change(|state| state.tally.handle_unanswered(self.began.elapsed(), counters.as_ref()));
+                self.change(|state| state.tally.handle_no_response(self.began.elapsed(), counters.as_ref()));
             }
             Phase::Open => _ = self.read_kernel(),
             Phase::Counted => {}
@@ -303,7 +303,7 @@ mod tests {
 
     use super::*;
 
-    async fn pair(meter: &Meter) -> (MeteredStream, TcpStream) {
+    async fn pair(meter: &ByteMeter) -> (MeteredStream, TcpStream) {
         crate::io::sock_diag::detect();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let socket = TcpSocket::new_v4().unwrap();
@@ -314,7 +314,7 @@ mod tests {
 
     /// A connection whose peer has not read, with full buffers.
     async fn stalled() -> (MeteredStream, TcpStream, usize) {
-        let (near, far) = pair(&Meter::default()).await;
+        let (near, far) = pair(&ByteMeter::default()).await;
         near.tcp().writable().await.unwrap();
         let written = std::iter::from_fn(|| near.tcp().try_write(&[0; 1 << 16]).ok()).sum();
         (near, far, written)
@@ -365,7 +365,7 @@ mod tests {
     /// `ss` reads the counters of the peer's socket, with its own knowledge of their layout.
     #[tokio::test]
     async fn the_count_is_what_the_peer_has_seen_with_the_headers_of_each_segment() {
-        let meter = Meter::default();
+        let meter = ByteMeter::default();
         let (mut near, mut far) = pair(&meter).await;
         converse(&mut near, &mut far).await;
         if near.handle().unacked_bytes().is_none() {
@@ -389,7 +389,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_is_reset_before_a_reading_counts_all_the_same() {
-        let meter = Meter::default();
+        let meter = ByteMeter::default();
         let (mut near, mut far) = pair(&meter).await;
         converse(&mut near, &mut far).await;
         SockRef::from(&far).set_linger(Some(Duration::ZERO)).unwrap();
@@ -402,7 +402,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_bytes_on_a_metered_interface_count() {
-        let meter = Meter::new(&["wlan0".to_owned()]);
+        let meter = ByteMeter::new(&["wlan0".to_owned()]);
         let (mut near, mut far) = pair(&meter).await;
         let mut sent = Vec::new();
         for interface in [Some("wlan0"), Some("wwan0"), Some("wlan0"), None] {
@@ -416,7 +416,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_refused_attempt_counts_its_syn_and_the_answer() {
-        let meter = Meter::default();
+        let meter = ByteMeter::default();
         let closed = TcpSocket::new_v4().unwrap();
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let socket = TcpSocket::new_v4().unwrap();

@@ -9,41 +9,44 @@ use tokio::task::JoinHandle;
 
 /// A thread with an event loop.
 #[derive(Clone, Debug)]
-pub struct Thread(Handle);
+pub struct RuntimeThread(Handle);
 
 /// The threads of one link. They may be the same.
 #[derive(Clone, Debug)]
-pub struct Threads {
+pub struct LinkThreads {
     /// Handles the link's messages. Its socket belongs to this thread, because a socket wakes the thread that
     /// has connected it.
-    pub link: Thread,
+    pub link: RuntimeThread,
     /// Does all that may block.
-    pub background: Thread,
+    pub background: RuntimeThread,
 }
 
-/// Work in progress on a [`Thread`]. Dropping it cancels the work at its next await, without waiting for that.
-pub(super) struct Job<T>(Option<JoinHandle<T>>);
+/// Work in progress on a [`RuntimeThread`]. Dropping it cancels the work at its next await, without waiting for that.
+pub(super) struct ThreadJob<T>(Option<JoinHandle<T>>);
 
-impl Thread {
+impl RuntimeThread {
     /// The caller's thread.
     pub fn current() -> Self {
         Self(Handle::current())
     }
 
     /// Starts `work` on this thread.
-    pub(super) fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Job<T> {
-        Job(Some(self.0.spawn(work)))
+    pub(super) fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> ThreadJob<T> {
+        ThreadJob(Some(self.0.spawn(work)))
     }
 }
 
-impl Threads {
+impl LinkThreads {
     /// The caller's thread for both jobs.
     pub fn current() -> Self {
-        Self { link: Thread::current(), background: Thread::current() }
+        Self { link: RuntimeThread::current(), background: RuntimeThread::current() }
     }
 }
 
-impl<T> Future for Job<T> {
+impl<T> Future for ThreadJob<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
@@ -59,7 +62,7 @@ impl<T> Future for Job<T> {
     }
 }
 
-impl<T> Drop for Job<T> {
+impl<T> Drop for ThreadJob<T> {
     fn drop(&mut self) {
         if let Some(task) = &self.0 {
             task.abort();
@@ -76,7 +79,7 @@ mod tests {
     #[tokio::test]
     async fn dropping_a_job_drops_what_its_work_holds() {
         let (held, released) = oneshot::channel::<()>();
-        let job = Thread::current().run(async move {
+        let job = RuntimeThread::current().run(async move {
             std::future::pending::<()>().await;
             drop(held);
         });
@@ -87,6 +90,6 @@ mod tests {
     #[tokio::test]
     #[should_panic = "a bug in the work"]
     async fn a_panic_in_a_job_is_one_of_the_task_that_awaits_it() {
-        Thread::current().run(async { panic!("a bug in the work") }).await
+        RuntimeThread::current().run(async { panic!("a bug in the work") }).await
     }
 }

@@ -4,7 +4,7 @@
 //! clients no more than that one would. They are not lower, because the link must keep up with such a client's
 //! QoS 0 messages. The count runs on over waits: a steady site yields once in hundreds of messages.
 
-use super::socket::{Moved, READ_BYTES, WRITE_BYTES_MAX};
+use super::socket::{READ_BYTES, TransferredBytes, WRITE_BYTES_MAX};
 use crate::qos0_quota::SMALL_MESSAGES_MAX;
 
 /// The most events of the local broker that are taken at once: as many QoS 0 messages as may wait for the socket.
@@ -15,7 +15,7 @@ pub(super) const EVENTS_MAX: usize = SMALL_MESSAGES_MAX;
 #[derive(Debug, Default)]
 pub(super) struct TurnLimit {
     events: usize,
-    bytes: Moved,
+    bytes: TransferredBytes,
 }
 
 impl TurnLimit {
@@ -23,7 +23,7 @@ impl TurnLimit {
         self.events += count;
     }
 
-    pub(super) fn count_bytes(&mut self, moved: Moved) {
+    pub(super) fn count_bytes(&mut self, moved: TransferredBytes) {
         self.bytes.read += moved.read;
         self.bytes.written += moved.written;
     }

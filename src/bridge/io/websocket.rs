@@ -12,8 +12,8 @@ use tidegate_model::websocket::{CLOSE_NORMAL, Framing};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tungstenite::handshake::client::generate_key;
 
-use super::socket::Wire;
-use super::websocket_handshake::{WebSocketError, answer, request};
+use super::socket::ByteStream;
+use super::websocket_handshake::{WebSocketError, parse_response, request};
 use crate::config::address::Address;
 
 /// The largest payload of one frame to the central broker.
@@ -23,7 +23,7 @@ const PONG_BYTES_MAX: usize = 4 << 10;
 
 /// The client's side of a WebSocket.
 pub struct WebSocket {
-    below: Box<dyn Wire>,
+    below: Box<dyn ByteStream>,
     framing: Framing,
     /// Frames that arrived together with the handshake's response, and are not decoded yet.
     early: Vec<u8>,
@@ -40,7 +40,7 @@ impl WebSocket {
     /// # Errors
     /// The handshake has failed.
     pub async fn open(
-        mut below: Box<dyn Wire>,
+        mut below: Box<dyn ByteStream>,
         address: &Address,
         path: &str,
     ) -> Result<Self, WebSocketError> {
@@ -55,7 +55,7 @@ impl WebSocket {
                 return Err(WebSocketError::Closed);
             }
             early.extend_from_slice(&piece[..n]);
-            if let Some(length) = answer(&early, &key)? {
+            if let Some(length) = parse_response(&early, &key)? {
                 early.drain(..length);
                 break;
             }
@@ -90,7 +90,7 @@ impl WebSocket {
         Poll::Ready(Ok(()))
     }
 
-    fn answer_pings(&mut self, pongs: &[u8], cx: &mut Context<'_>) -> io::Result<()> {
+    fn send_pongs(&mut self, pongs: &[u8], cx: &mut Context<'_>) -> io::Result<()> {
         if self.out.len() - self.written + pongs.len() <= FRAME_BYTES_MAX + PONG_BYTES_MAX {
             self.out.extend_from_slice(pongs);
         }
@@ -126,7 +126,7 @@ impl AsyncRead for WebSocket {
             buf.set_filled(before + taken.payload);
             self.end = taken.end;
             if !pongs.is_empty() {
-                self.answer_pings(&pongs, cx)?;
+                self.send_pongs(&pongs, cx)?;
             }
         }
         Poll::Ready(Ok(()))

@@ -10,7 +10,7 @@ use tungstenite::http::StatusCode;
 use crate::config::address::Address;
 
 /// Longest response to the request, in bytes.
-pub const ANSWER_BYTES_MAX: usize = 8 << 10;
+pub const RESPONSE_BYTES_MAX: usize = 8 << 10;
 /// The most header fields of the response.
 const HEADERS_MAX: usize = 128;
 
@@ -58,7 +58,7 @@ pub fn request(address: &Address, path: &str, key: &str) -> String {
 ///
 /// # Errors
 /// The response opens no WebSocket for MQTT.
-pub fn answer(input: &[u8], key: &str) -> Result<Option<usize>, WebSocketError> {
+pub fn parse_response(input: &[u8], key: &str) -> Result<Option<usize>, WebSocketError> {
     if !input.starts_with(&b"HTTP/1."[..input.len().min(7)]) {
         return Err(WebSocketError::NotHttp);
     }
@@ -66,7 +66,7 @@ pub fn answer(input: &[u8], key: &str) -> Result<Option<usize>, WebSocketError> 
     let mut response = Response::new(&mut headers);
     match response.parse(input).map_err(WebSocketError::Malformed)? {
         Status::Complete(length) => check(&response, key).map(|()| Some(length)),
-        Status::Partial if input.len() < ANSWER_BYTES_MAX => Ok(None),
+        Status::Partial if input.len() < RESPONSE_BYTES_MAX => Ok(None),
         Status::Partial => Err(WebSocketError::ResponseTooLong),
     }
 }
@@ -133,10 +133,10 @@ mod tests {
     fn an_answer_opens_the_websocket_and_frames_may_follow() {
         let head = format!("{ACCEPTED}Sec-WebSocket-Protocol: mqtt\r\n\r\n");
         for cut in 0..head.len() {
-            assert_eq!(answer(&head.as_bytes()[..cut], KEY).unwrap(), None);
+            assert_eq!(parse_response(&head.as_bytes()[..cut], KEY).unwrap(), None);
         }
-        assert_eq!(answer(format!("{head}\u{2}\0").as_bytes(), KEY).unwrap(), Some(head.len()));
-        assert!(answer(format!("{ACCEPTED}\r\n").as_bytes(), KEY).unwrap().is_some());
+        assert_eq!(parse_response(format!("{head}\u{2}\0").as_bytes(), KEY).unwrap(), Some(head.len()));
+        assert!(parse_response(format!("{ACCEPTED}\r\n").as_bytes(), KEY).unwrap().is_some());
     }
 
     #[test]
@@ -150,9 +150,9 @@ mod tests {
             (ACCEPTED.replace("s3pP", "xxxx") + "\r\n", "does not match the request"),
             ("HTTP/1.1 abc\r\n\r\n".to_owned(), "is malformed"),
             (" \u{2}\0\0".to_owned(), "does not speak HTTP"),
-            (format!("HTTP/1.1 101 x\r\nX: {}", "x".repeat(ANSWER_BYTES_MAX)), "is too long"),
+            (format!("HTTP/1.1 101 x\r\nX: {}", "x".repeat(RESPONSE_BYTES_MAX)), "is too long"),
         ] {
-            let said = answer(head.as_bytes(), KEY).unwrap_err().to_string();
+            let said = parse_response(head.as_bytes(), KEY).unwrap_err().to_string();
             assert!(said.contains(part), "{said}");
         }
     }

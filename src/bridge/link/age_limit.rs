@@ -10,8 +10,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidegate_model::bridge::retained::RESENT_VALUE;
 use tidegate_model::limits::age::{EXEMPT_FROM_AGE_MAX, sweep_interval};
-use tidegate_model::link::retained::RESENT_VALUE;
 use tidegate_model::{Calendar, Delivery, Message, Mono, Priority, Wall};
 
 use super::window::Entry;
@@ -75,7 +75,7 @@ impl AgeLimit {
     }
 
     /// Whether an entry of the window is to be dropped for its age.
-    pub(super) fn ends(&self, entry: &Entry, now: Wall) -> bool {
+    pub(super) fn is_too_old(&self, entry: &Entry, now: Wall) -> bool {
         let is_spared = entry.is_pack() || entry.is_exempt_from_age_max() || entry.first_sequence() > 0;
         !is_spared && self.is_reached(entry.priority(), entry.message(), now)
     }

@@ -11,7 +11,7 @@ use crate::config::LinkConfig;
 
 /// The amount of unacknowledged messages of normal priority that the link has in memory.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Backlog {
+pub(super) struct BacklogSize {
     pub messages: usize,
     pub bytes: usize,
 }
@@ -34,7 +34,7 @@ impl LiveFirst {
     }
 
     /// Lets new messages go first if the bridge has connected with a large backlog.
-    pub(super) fn up(&mut self, config: &LinkConfig, backlog: Backlog, outbox: &mut LinkOutbox) {
+    pub(super) fn up(&mut self, config: &LinkConfig, backlog: BacklogSize, outbox: &mut LinkOutbox) {
         // Treat half a window as a large backlog, since the link never sees more than one window of it.
         let is_large = 2 * backlog.messages >= config.window.into()
             || 2 * backlog.bytes >= config.inflight_bytes_max as usize;
@@ -48,7 +48,7 @@ impl LiveFirst {
 
     /// Makes new messages queue behind the backlog again, because the connection has ended. If some of the
     /// backlog is left, new messages go first again on the next connection.
-    pub(super) fn down(&mut self, backlog: Backlog, outbox: &mut LinkOutbox) {
+    pub(super) fn down(&mut self, backlog: BacklogSize, outbox: &mut LinkOutbox) {
         if self.is_catching_up {
             self.is_catching_up = backlog.messages > 0;
             outbox.push_link(LinkCommand::Lead { live: false });
@@ -66,9 +66,9 @@ mod tests {
         let mut live_first = LiveFirst::default();
         let mut outbox = LinkOutbox::default();
         let leads = [(4, 4), (5, 1), (1, 0), (1, 0)].map(|(at_start, at_end)| {
-            live_first.up(&config, Backlog { messages: at_start, bytes: 0 }, &mut outbox);
+            live_first.up(&config, BacklogSize { messages: at_start, bytes: 0 }, &mut outbox);
             let leads = live_first.is_catching_up;
-            live_first.down(Backlog { messages: at_end, bytes: 0 }, &mut outbox);
+            live_first.down(BacklogSize { messages: at_end, bytes: 0 }, &mut outbox);
             leads
         });
         assert_eq!(leads, [false, true, true, false]);

@@ -12,14 +12,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// The lines for one kind of event.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LogPace {
+pub(super) struct LogRateLimiter {
     /// The events since the last line.
     count: u64,
     pause: Duration,
     paused_until: Mono,
 }
 
-impl LogPace {
+impl LogRateLimiter {
     pub(super) fn count_event(&mut self) {
         self.count += 1;
     }
@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn a_day_of_events_makes_a_line_an_hour_at_any_rate_and_each_event_is_counted() {
         for every_secs in [1, 90, 1200] {
-            let mut pace = LogPace::default();
+            let mut pace = LogRateLimiter::default();
             let mut lines = Vec::new();
             for secs in (0..86_400).step_by(every_secs) {
                 pace.count_event();

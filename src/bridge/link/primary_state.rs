@@ -1,20 +1,26 @@
 //! What a link has learned about the primary, kept while a standby is in use: its blocked topics and its rate
 //! limit. Neither applies to another central broker, and nothing is kept about a standby. Pure.
 
-use super::rate::RateProbe;
+use super::rate::RateDiscovery;
 use super::rejections::BlockedTopics;
 
 /// The primary broker's blocked topics and detected rate limit, kept while the link uses a standby.
 #[derive(Debug, Default)]
-pub(super) struct PrimaryState {
+pub(super) struct PrimaryBrokerLimits {
     topics: BlockedTopics,
-    rate: RateProbe,
+    rate: RateDiscovery,
 }
 
-impl PrimaryState {
+impl PrimaryBrokerLimits {
     /// Replaces `topics` and `rate`, which describe the address `from`, with what is known about the address
     /// `to`. Address 0 is the primary.
-    pub(super) fn moved(&mut self, from: usize, to: usize, topics: &mut BlockedTopics, rate: &mut RateProbe) {
+    pub(super) fn moved(
+        &mut self,
+        from: usize,
+        to: usize,
+        topics: &mut BlockedTopics,
+        rate: &mut RateDiscovery,
+    ) {
         let mut known = if to == 0 { std::mem::take(self) } else { Self::default() };
         std::mem::swap(topics, &mut known.topics);
         std::mem::swap(rate, &mut known.rate);
@@ -37,9 +43,10 @@ mod tests {
 
     #[test]
     fn only_the_rate_of_primary_is_remembered() {
-        let (mut primary_state, mut topics, mut rate): (PrimaryState, _, RateProbe) = Default::default();
+        let (mut primary_state, mut topics, mut rate): (PrimaryBrokerLimits, _, RateDiscovery) =
+            Default::default();
         let known = [(0, 1), (1, 2), (2, 0), (0, 1)].map(|(from, to)| {
-            rate.too_much(Mono(0));
+            rate.on_rate_exceeded(Mono(0));
             primary_state.moved(from, to, &mut topics, &mut rate);
             rate.rate().is_some()
         });

@@ -21,7 +21,7 @@ const UNCONFIRMED_MAX: usize = 2 * u16::MAX as usize;
 
 /// What the central broker's ack or rejection means for the retained messages of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum AckFinality {
     /// The central broker has them, or will never take them.
     Final,
     /// The central broker lacks them, and may take them later.
@@ -39,7 +39,7 @@ struct Unconfirmed {
 /// Tells the local broker which retained messages the link has sent on this connection, and which of them
 /// the central broker has taken, so that lost retained values can be sent again.
 #[derive(Debug, Default)]
-pub(super) struct RetainedReports {
+pub(super) struct RetainedReporter {
     /// Whether the protocol supports retained messages.
     is_enabled: bool,
     /// The retained message that the protocol is about to encode, with its local topic, and whether the
@@ -53,10 +53,10 @@ pub(super) struct RetainedReports {
     /// How many retained messages were sent up to and including the latest one of QoS 0.
     last_unacknowledged: u64,
     /// While a ping is in flight: how many retained messages its response will prove to have arrived.
-    probed: Option<u64>,
+    sent_before_ping: Option<u64>,
 }
 
-impl RetainedReports {
+impl RetainedReporter {
     pub(super) fn new(is_enabled: bool) -> Self {
         Self { is_enabled, ..Self::default() }
     }
@@ -96,9 +96,9 @@ impl RetainedReports {
             self.last_unacknowledged = self.sent;
         }
 
-        let follows_probe = self.probed == Some(number);
+        let follows_ping = self.sent_before_ping == Some(number);
         match self.unconfirmed.back_mut() {
-            Some(last) if last.sequence == sequence && last.numbers.end == number && !follows_probe => {
+            Some(last) if last.sequence == sequence && last.numbers.end == number && !follows_ping => {
                 last.numbers.end = self.sent;
             }
             _ => self.unconfirmed.push_back(Unconfirmed { sequence, numbers: number..self.sent }),
@@ -113,37 +113,37 @@ impl RetainedReports {
     /// Handles the central broker's ack for the send number `sequence`, which also shows that it has read the
     /// messages of QoS 0 before that.
     #[inline]
-    pub(super) fn answered(&mut self, sequence: u64, answer: Answer, outbox: &mut LinkOutbox) {
+    pub(super) fn on_ack(&mut self, sequence: u64, finality: AckFinality, outbox: &mut LinkOutbox) {
         let mut not_later = self.unconfirmed.iter().take_while(|sent| sent.sequence <= Some(sequence));
         let Some(at) = not_later.position(|sent| sent.sequence == Some(sequence)) else { return };
         let Some(Unconfirmed { numbers, .. }) = self.unconfirmed.remove(at) else { return };
 
         self.confirm_qos0_before(numbers.start, outbox);
-        match answer {
-            Answer::Final => self.confirm(numbers, outbox),
-            Answer::NotNow => self.report(RetainedReport::Rejected(numbers), outbox),
+        match finality {
+            AckFinality::Final => self.confirm(numbers, outbox),
+            AckFinality::NotNow => self.report(RetainedReport::Rejected(numbers), outbox),
         }
     }
 
     /// Whether a ping must be sent now, whose response proves that retained messages of QoS 0 have arrived. If
     /// so, the ping is recorded as sent.
     #[inline]
-    pub(super) fn take_probe(&mut self) -> bool {
-        let is_due = self.last_unacknowledged > self.confirmed && self.probed.is_none();
+    pub(super) fn take_ping(&mut self) -> bool {
+        let is_due = self.last_unacknowledged > self.confirmed && self.sent_before_ping.is_none();
         if is_due {
-            self.probed = Some(self.sent);
+            self.sent_before_ping = Some(self.sent);
         }
         is_due
     }
 
-    pub(super) fn awaits_probe(&self) -> bool {
-        self.probed.is_some()
+    pub(super) fn awaits_pong(&self) -> bool {
+        self.sent_before_ping.is_some()
     }
 
     /// Reports the retained messages of QoS 0 that were sent before the ping as arrived, now that the central
     /// broker has responded to all pings.
-    pub(super) fn probe_answered(&mut self, outbox: &mut LinkOutbox) {
-        if let Some(count) = self.probed.take() {
+    pub(super) fn on_pong(&mut self, outbox: &mut LinkOutbox) {
+        if let Some(count) = self.sent_before_ping.take() {
             self.confirm_qos0_before(count, outbox);
         }
     }
@@ -173,7 +173,7 @@ mod tests {
 
     use super::*;
 
-    fn send(reports: &mut RetainedReports, sequences: &[Option<u64>]) {
+    fn send(reports: &mut RetainedReporter, sequences: &[Option<u64>]) {
         for sequence in sequences {
             reports.sent(
                 Message::new("t", b"", MessageHead::default()),
@@ -197,27 +197,27 @@ mod tests {
 
     #[test]
     fn qos0_is_confirmed_by_a_later_answer_or_probe() {
-        let mut reports = RetainedReports::new(true);
+        let mut reports = RetainedReporter::new(true);
         send(&mut reports, &[None, Some(7), None]);
-        assert_eq!(confirmed_by(|outbox| reports.answered(7, Answer::Final, outbox)), [0, 1]);
+        assert_eq!(confirmed_by(|outbox| reports.on_ack(7, AckFinality::Final, outbox)), [0, 1]);
 
-        assert!(reports.take_probe() && !reports.take_probe());
+        assert!(reports.take_ping() && !reports.take_ping());
         send(&mut reports, &[None]);
-        assert_eq!(confirmed_by(|outbox| reports.probe_answered(outbox)), [2]);
-        assert!(reports.take_probe());
-        assert_eq!(confirmed_by(|outbox| reports.probe_answered(outbox)), [3]);
-        assert!(!reports.take_probe());
+        assert_eq!(confirmed_by(|outbox| reports.on_pong(outbox)), [2]);
+        assert!(reports.take_ping());
+        assert_eq!(confirmed_by(|outbox| reports.on_pong(outbox)), [3]);
+        assert!(!reports.take_ping());
     }
 
     #[test]
     fn qos1_is_confirmed_only_by_its_own_final_answer() {
-        let mut reports = RetainedReports::new(true);
+        let mut reports = RetainedReporter::new(true);
         send(&mut reports, &[Some(1), Some(2), Some(3), Some(3), None]);
-        assert!(reports.take_probe());
+        assert!(reports.take_ping());
 
-        assert!(confirmed_by(|outbox| reports.answered(2, Answer::NotNow, outbox)).is_empty());
-        assert_eq!(confirmed_by(|outbox| reports.answered(3, Answer::Final, outbox)), [2, 3]);
-        assert_eq!(confirmed_by(|outbox| reports.probe_answered(outbox)), [4]);
-        assert_eq!(confirmed_by(|outbox| reports.answered(1, Answer::Final, outbox)), [0]);
+        assert!(confirmed_by(|outbox| reports.on_ack(2, AckFinality::NotNow, outbox)).is_empty());
+        assert_eq!(confirmed_by(|outbox| reports.on_ack(3, AckFinality::Final, outbox)), [2, 3]);
+        assert_eq!(confirmed_by(|outbox| reports.on_pong(outbox)), [4]);
+        assert_eq!(confirmed_by(|outbox| reports.on_ack(1, AckFinality::Final, outbox)), [0]);
     }
 }

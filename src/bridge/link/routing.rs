@@ -3,8 +3,8 @@
 use tidegate_model::{ClientCommand, LinkCommand, Now, Priority};
 
 use super::network::PathChange;
-use super::{Link, Notice, Routes};
-use crate::requests::Cause;
+use super::{Link, LinkNotice, RouteInterfaces};
+use crate::requests::DisconnectCause;
 use crate::status::LinkState;
 
 // Following changes of the route.
@@ -21,19 +21,25 @@ impl Link {
 
     /// Follows the routes, and returns whether the connection is to be pinged. `is_new_peer`: they are the first
     /// for this peer, so a difference is no change of the network.
-    pub(crate) fn handle_routes(&mut self, routes: Routes, is_new_peer: bool, now: Now) -> bool {
+    pub(crate) fn handle_routes(&mut self, routes: RouteInterfaces, is_new_peer: bool, now: Now) -> bool {
         let change = self.network.update(routes, is_new_peer, now.mono);
-        self.apply_price(now);
+        self.apply_metering(now);
         match change {
             Some(PathChange::Diverted(interface)) if self.connector.is_up() => {
-                self.outbox.notice(Notice::Route(format!("the connection now leaves by {interface}")));
+                self.outbox.notice(LinkNotice::Route(format!("the connection now leaves by {interface}")));
                 return true;
             }
             Some(PathChange::Diverted(interface)) => {
-                self.change_link(format!("the route changed to {interface} during the login"), now);
+                self.reconnect_after_route_change(
+                    format!("the route changed to {interface} during the login"),
+                    now,
+                );
             }
             Some(PathChange::Lost(interface)) => {
-                self.change_link(format!("the connection has lost its address or route on {interface}"), now);
+                self.reconnect_after_route_change(
+                    format!("the connection has lost its address or route on {interface}"),
+                    now,
+                );
             }
             None => self.follow_new_route(now),
         }
@@ -43,7 +49,7 @@ impl Link {
     /// Fails the attempt, because the gateway's own network has no route to the peer.
     pub(crate) fn handle_no_route(&mut self, why: String, now: Now) {
         self.network.on_no_route();
-        self.fail(Cause::NoRoute, why, now);
+        self.fail(DisconnectCause::NoRoute, why, now);
     }
 
     /// Treats the connection as after a change of the network, which a separate router hides from the gateway.
@@ -63,12 +69,18 @@ impl Link {
     }
 
     /// Replaces a connection that a change of route has ended. No message and no central broker is blamed.
-    pub(super) fn change_link(&mut self, why: String, now: Now) {
+    pub(super) fn reconnect_after_route_change(&mut self, why: String, now: Now) {
         if !self.connector.is_active() {
             return;
         }
         self.close_connection(now);
-        self.connector.change_link(&self.config, why, self.budget.funds(), &mut self.outbox, now.mono);
+        self.connector.on_route_change(
+            &self.config,
+            why,
+            self.budget.reconnect_budget(),
+            &mut self.outbox,
+            now.mono,
+        );
     }
 
     /// Ends the pause before the next attempt, if a new route is worth that.
@@ -82,7 +94,7 @@ impl Link {
 // Following whether the uplink is metered.
 impl Link {
     /// Tells the parts whether the uplink is metered. Call it whenever the link's interface may have changed.
-    pub(super) fn apply_price(&mut self, now: Now) {
+    pub(super) fn apply_metering(&mut self, now: Now) {
         let is_unmetered = self.network.is_unmetered();
         self.budget.set_unmetered(is_unmetered, &mut self.outbox, now);
         self.connector.set_unmetered(is_unmetered);
@@ -141,6 +153,6 @@ impl Link {
                 format!("the bridge moves to the unmetered link {interface}")
             }
         };
-        self.outbox.notice(Notice::Route(text));
+        self.outbox.notice(LinkNotice::Route(text));
     }
 }

@@ -15,12 +15,12 @@ use super::window::priority_queue::PASSED_MAX;
 
 /// Whose turn it is.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct Qos0TurnScheduler {
     /// The bytes that queued messages may send before the next QoS 0 message. Negative while they are ahead.
     queued_credit: i64,
 }
 
-impl Turns {
+impl Qos0TurnScheduler {
     #[inline]
     pub(super) fn is_queued_due(&self) -> bool {
         self.queued_credit > 0

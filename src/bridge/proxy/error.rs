@@ -42,7 +42,7 @@ pub enum ProxyError {
         "the proxy rejects the login{}: check proxy_username and the password in proxy_password_file",
         in_parentheses(.0.as_deref())
     )]
-    LoginRefused(Option<String>),
+    LoginRejected(Option<String>),
     /// No credentials are configured.
     #[error("the proxy requires a login{}: set proxy_username and proxy_password_file", in_parentheses(.0.as_deref()))]
     LoginRequired(Option<String>),
@@ -66,7 +66,7 @@ pub enum ProxyError {
     HttpUnreachable(String, String),
     /// Any other HTTP status. Target and status.
     #[error("the proxy refuses a connection to {0} ({1}): check the proxy's log")]
-    HttpRefused(String, String),
+    HttpRejected(String, String),
     /// The rules of a SOCKS5 proxy forbid the target.
     #[error(
         "the proxy forbids connections to {0}: have it allow this port, or use port 443 of the central broker"

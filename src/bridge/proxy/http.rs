@@ -16,13 +16,13 @@ const REASON_CHARS_MAX: usize = 80;
 
 /// The handshake with an HTTP proxy: one CONNECT request and its response.
 #[derive(Debug)]
-pub struct Http {
+pub struct HttpHandshake {
     target: String,
     with_login: bool,
     redactor: Redactor,
 }
 
-impl Http {
+impl HttpHandshake {
     /// Appends the request to `out`.
     pub fn new(login: Option<&ProxyLogin>, host: &str, port: u16, out: &mut Vec<u8>) -> Self {
         let target = authority(host, port);
@@ -51,13 +51,13 @@ impl Http {
             return Ok(ProxyReply::Incomplete);
         };
         match response.code.unwrap_or_default() {
-            100..=199 => Ok(ProxyReply::Answer(length)),
+            100..=199 => Ok(ProxyReply::Intermediate(length)),
             200..=299 => Ok(ProxyReply::Open(length)),
-            code => Err(self.refusal(code, &response)),
+            code => Err(self.rejection(code, &response)),
         }
     }
 
-    fn refusal(&self, code: u16, response: &Response<'_, '_>) -> ProxyError {
+    fn rejection(&self, code: u16, response: &Response<'_, '_>) -> ProxyError {
         // Redact the reason phrase. Of the control characters, the parser lets only the tab through.
         let reason = self.redactor.text(response.reason.unwrap_or_default());
         let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
@@ -66,11 +66,11 @@ impl Http {
         match code {
             // Treat 401 like 407, since tinyproxy responds with 401 to a wrong password.
             401 | 407 if !offers_basic(response.headers) => ProxyError::UnsupportedAuthScheme(status),
-            401 | 407 if self.with_login => ProxyError::LoginRefused(Some(status)),
+            401 | 407 if self.with_login => ProxyError::LoginRejected(Some(status)),
             401 | 407 => ProxyError::LoginRequired(Some(status)),
             403 | 405 => ProxyError::HttpForbidden(target, status),
             502..=504 => ProxyError::HttpUnreachable(target, status),
-            _ => ProxyError::HttpRefused(target, status),
+            _ => ProxyError::HttpRejected(target, status),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Proxies between a bridge and its central broker: HTTP CONNECT (RFC 9110, 9.3.6) and SOCKS5 (RFC 1928, RFC
 //! 1929). Sans-IO.
 //!
-//! A driver opens a connection to the proxy, then calls [`Handshake::take_output`] and writes what it gets,
-//! and [`Handshake::receive`] with what it reads, until the tunnel is open. From then on the connection leads
+//! A driver opens a connection to the proxy, then calls [`ProxyHandshake::take_output`] and writes what it gets,
+//! and [`ProxyHandshake::receive`] with what it reads, until the tunnel is open. From then on the connection leads
 //! to the central broker, so TLS goes from end to end.
 //!
-//! Bounds: a response of [`ANSWER_BYTES_MAX`]; how long it may take is for the driver to say.
+//! Bounds: a response of [`RESPONSE_BYTES_MAX`]; how long it may take is for the driver to say.
 
 mod error;
 pub(crate) mod http;
@@ -14,18 +14,18 @@ pub(crate) mod socks5;
 mod tests;
 
 use crate::config::proxy::{ProxyKind, ProxyLogin};
-use http::Http;
-use socks5::Socks5;
+use http::HttpHandshake;
+use socks5::Socks5Handshake;
 
 pub use error::ProxyError;
 pub use socks5::TEXT_BYTES_MAX;
 
 /// Longest response of a proxy, in bytes.
-pub const ANSWER_BYTES_MAX: usize = 8 << 10;
+pub const RESPONSE_BYTES_MAX: usize = 8 << 10;
 
 /// The handshake with a proxy until the tunnel is open.
 #[derive(Debug)]
-pub struct Handshake {
+pub struct ProxyHandshake {
     protocol: Protocol,
     output: Vec<u8>,
     /// Received bytes that are not parsed yet.
@@ -36,8 +36,8 @@ pub struct Handshake {
 
 #[derive(Debug)]
 enum Protocol {
-    Http(Http),
-    Socks5(Socks5),
+    Http(HttpHandshake),
+    Socks5(Socks5Handshake),
 }
 
 /// The result of parsing the start of the proxy's input.
@@ -45,12 +45,12 @@ pub(crate) enum ProxyReply {
     /// More bytes are needed.
     Incomplete,
     /// An intermediate response, with its length in bytes.
-    Answer(usize),
+    Intermediate(usize),
     /// The last response, with its length in bytes: the tunnel is open.
     Open(usize),
 }
 
-impl Handshake {
+impl ProxyHandshake {
     /// Asks a proxy for a tunnel to `host`, a name or an address, and `port`.
     ///
     /// # Errors
@@ -63,8 +63,8 @@ impl Handshake {
     ) -> Result<Self, ProxyError> {
         let mut output = Vec::new();
         let protocol = match kind {
-            ProxyKind::Http => Protocol::Http(Http::new(login.as_ref(), host, port, &mut output)),
-            ProxyKind::Socks5 => Protocol::Socks5(Socks5::new(login, host, port, &mut output)?),
+            ProxyKind::Http => Protocol::Http(HttpHandshake::new(login.as_ref(), host, port, &mut output)),
+            ProxyKind::Socks5 => Protocol::Socks5(Socks5Handshake::new(login, host, port, &mut output)?),
         };
         Ok(Self { protocol, output, input: Vec::new(), server_speaks_first: false })
     }
@@ -98,9 +98,9 @@ impl Handshake {
                 Protocol::Socks5(socks) => socks.receive(&self.input, &mut self.output)?,
             };
             match reply {
-                ProxyReply::Incomplete if self.input.len() < ANSWER_BYTES_MAX => return Ok(false),
+                ProxyReply::Incomplete if self.input.len() < RESPONSE_BYTES_MAX => return Ok(false),
                 ProxyReply::Incomplete => return Err(ProxyError::ResponseTooLong),
-                ProxyReply::Answer(length) => drop(self.input.drain(..length)),
+                ProxyReply::Intermediate(length) => drop(self.input.drain(..length)),
                 ProxyReply::Open(length) if self.server_speaks_first || length == self.input.len() => {
                     self.input.drain(..length);
                     return Ok(true);

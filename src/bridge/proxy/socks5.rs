@@ -30,7 +30,7 @@ enum Stage {
 
 /// The handshake with a SOCKS5 proxy.
 #[derive(Debug)]
-pub struct Socks5 {
+pub struct Socks5Handshake {
     stage: Stage,
     login: Option<ProxyLogin>,
     /// The central broker's host and port, encoded for the CONNECT request.
@@ -39,7 +39,7 @@ pub struct Socks5 {
     target: String,
 }
 
-impl Socks5 {
+impl Socks5Handshake {
     /// Appends the greeting to `out`.
     pub fn new(
         login: Option<ProxyLogin>,
@@ -78,17 +78,17 @@ impl Socks5 {
         let version = if self.stage == Stage::Login { LOGIN_VERSION } else { VERSION };
         match input {
             [first, ..] if *first != version => Err(not_socks(*first)),
-            [_, answer, ..] if self.stage != Stage::Connect => {
-                self.on_answer(*answer, out)?;
-                Ok(ProxyReply::Answer(2))
+            [_, response, ..] if self.stage != Stage::Connect => {
+                self.on_response(*response, out)?;
+                Ok(ProxyReply::Intermediate(2))
             }
             [_, code, ..] if *code != 0 => Err(self.no_connection(*code)),
             _ => Ok(reply_length(input).map_or(ProxyReply::Incomplete, ProxyReply::Open)),
         }
     }
 
-    fn on_answer(&mut self, answer: u8, out: &mut Vec<u8>) -> Result<(), ProxyError> {
-        match (self.stage, answer, &self.login) {
+    fn on_response(&mut self, response: u8, out: &mut Vec<u8>) -> Result<(), ProxyError> {
+        match (self.stage, response, &self.login) {
             (Stage::Method, WITHOUT_LOGIN, _) | (Stage::Login, 0, _) => self.request_connect(out),
             (Stage::Method, WITH_PASSWORD, Some(login)) => {
                 out.push(LOGIN_VERSION);
@@ -96,7 +96,7 @@ impl Socks5 {
                 put_text("the proxy's password", &login.password.0, out)?;
                 self.stage = Stage::Login;
             }
-            (Stage::Login, ..) => return Err(ProxyError::LoginRefused(None)),
+            (Stage::Login, ..) => return Err(ProxyError::LoginRejected(None)),
             (_, _, None) => return Err(ProxyError::LoginRequired(None)),
             (_, NO_METHOD, _) => return Err(ProxyError::NoAcceptableMethod),
             _ => return Err(ProxyError::UnofferedMethod),

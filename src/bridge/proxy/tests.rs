@@ -10,16 +10,16 @@ fn login() -> ProxyLogin {
     ProxyLogin { username: "gw".into(), password: Secret("s:1".into()) }
 }
 
-fn http(with_login: bool) -> Handshake {
-    Handshake::new(ProxyKind::Http, with_login.then(login), "broker.example.com", 8883).unwrap()
+fn http(with_login: bool) -> ProxyHandshake {
+    ProxyHandshake::new(ProxyKind::Http, with_login.then(login), "broker.example.com", 8883).unwrap()
 }
 
-fn socks(with_login: bool) -> Handshake {
-    Handshake::new(ProxyKind::Socks5, with_login.then(login), "broker.example.com", 8883).unwrap()
+fn socks(with_login: bool) -> ProxyHandshake {
+    ProxyHandshake::new(ProxyKind::Socks5, with_login.then(login), "broker.example.com", 8883).unwrap()
 }
 
 /// What becomes of a conversation in which the proxy says `answer`, byte by byte.
-fn receive(mut handshake: Handshake, answer: &[u8]) -> Result<bool, ProxyError> {
+fn receive(mut handshake: ProxyHandshake, answer: &[u8]) -> Result<bool, ProxyError> {
     let mut is_open = false;
     for byte in answer {
         assert!(!is_open, "it opens with the last byte");
@@ -28,7 +28,7 @@ fn receive(mut handshake: Handshake, answer: &[u8]) -> Result<bool, ProxyError> 
     Ok(is_open)
 }
 
-fn why(handshake: Handshake, answer: &[u8]) -> String {
+fn why(handshake: ProxyHandshake, answer: &[u8]) -> String {
     match receive(handshake, answer) {
         Err(error) => error.to_string(),
         other => panic!("{other:?}"),
@@ -47,7 +47,7 @@ fn http_is_asked_for_the_name_with_a_login_and_a_tunnel_opens_behind_the_head() 
     assert_eq!(handshake.receive(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 200 Connection est"), Ok(false));
     assert_eq!(handshake.receive(b"ablished\r\nProxy-agent: tinyproxy\r\n\r\n"), Ok(true));
     assert_eq!(receive(http(false), b"HTTP/1.1 200\r\n\r\n"), Ok(true), "without a reason");
-    let six = Handshake::new(ProxyKind::Http, None, "fd00::1", 443).unwrap().take_output();
+    let six = ProxyHandshake::new(ProxyKind::Http, None, "fd00::1", 443).unwrap().take_output();
     assert!(six.starts_with(b"CONNECT [fd00::1]:443 HTTP/1.1\r\n"));
 }
 
@@ -109,20 +109,20 @@ fn each_refusal_of_a_socks5_proxy_names_its_remedy() {
         assert!(said.contains(part), "{answer:?}: {said}");
     }
     assert_eq!(receive(socks(false), &[5, 0, 5, 8]), Err(ProxyError::NamesUnsupported));
-    let by_address = Handshake::new(ProxyKind::Socks5, None, "192.0.2.1", 1883).unwrap();
+    let by_address = ProxyHandshake::new(ProxyKind::Socks5, None, "192.0.2.1", 1883).unwrap();
     assert!(why(by_address, &[5, 0, 5, 8]).contains("this address type"));
 }
 
 #[test]
 fn what_socks5_cannot_carry_is_said_before_it_is_sent() {
-    let long = Handshake::new(ProxyKind::Socks5, None, &"n".repeat(256), 1).unwrap_err().to_string();
+    let long = ProxyHandshake::new(ProxyKind::Socks5, None, &"n".repeat(256), 1).unwrap_err().to_string();
     assert!(long.contains("255 bytes"), "{long}");
 }
 
 #[test]
 fn an_answer_without_an_end_and_bytes_behind_an_answer_end_the_conversation() {
     let mut endless = http(false);
-    let flood = [b"HTTP/1.1 200 OK\r\nX: ".to_vec(), vec![b'x'; ANSWER_BYTES_MAX]].concat();
+    let flood = [b"HTTP/1.1 200 OK\r\nX: ".to_vec(), vec![b'x'; RESPONSE_BYTES_MAX]].concat();
     let said = endless.receive(&flood).unwrap_err().to_string();
     assert!(said.contains("is too long"), "{said}");
     let said = http(false).receive(b"HTTP/1.1 200 OK\r\n\r\n<html>").unwrap_err().to_string();
@@ -159,7 +159,7 @@ proptest! {
             let mut ended = handshake.receive(start).is_err();
             for piece in bytes.chunks(7) {
                 ended = ended || !matches!(handshake.receive(piece), Ok(false));
-                prop_assert!(handshake.input.len() < ANSWER_BYTES_MAX);
+                prop_assert!(handshake.input.len() < RESPONSE_BYTES_MAX);
             }
         }
     }

@@ -17,12 +17,12 @@ impl AddressMap {
     }
 
     /// The new index of an address. `None`: it was removed.
-    pub fn now(&self, before: usize) -> Option<usize> {
+    pub fn new_index(&self, before: usize) -> Option<usize> {
         self.0.get(before).copied().flatten()
     }
 
     /// Re-keys `known` from old to new indexes, and drops the entries of removed addresses.
     pub fn moved<T>(&self, known: BTreeMap<usize, T>) -> BTreeMap<usize, T> {
-        known.into_iter().filter_map(|(before, what)| Some((self.now(before)?, what))).collect()
+        known.into_iter().filter_map(|(before, what)| Some((self.new_index(before)?, what))).collect()
     }
 }

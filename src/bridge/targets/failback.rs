@@ -7,11 +7,11 @@
 use tidegate_model::Mono;
 
 /// Longest pause between two health checks of a primary that responds, in milliseconds.
-const PROBE_PAUSE_MILLIS_MAX: u64 = 15_000;
+const CHECK_PAUSE_MILLIS_MAX: u64 = 15_000;
 /// Shortest pause between two health checks, in milliseconds.
-const PROBE_PAUSE_MILLIS_MIN: u64 = 50;
+const CHECK_PAUSE_MILLIS_MIN: u64 = 50;
 /// The number of health checks within `back_after`.
-const PROBES: u64 = 4;
+const HEALTH_CHECKS: u64 = 4;
 /// While the primary is down, the pause grows by up to this factor.
 const OFFLINE_BACKOFF_FACTOR: u64 = 4;
 /// The longest wait for the standby's remaining messages before the link leaves it, in milliseconds.
@@ -22,9 +22,9 @@ const TAKEOVER_MILLIS: u64 = 1_000;
 
 /// How thorough a health check of the primary is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProbeDepth {
+pub enum HealthCheckDepth {
     /// The check only opens a connection, TLS included.
-    Knock,
+    Connect,
     /// The check logs in, and disconnects at once.
     Login,
 }
@@ -63,9 +63,9 @@ pub struct Failback {
     /// The pause between two health checks of a primary that responds.
     shortest_millis: u64,
     pause_millis: u64,
-    probe_at: Mono,
+    check_at: Mono,
     /// The health check that is in progress.
-    running: Option<ProbeDepth>,
+    running: Option<HealthCheckDepth>,
     /// When the last test login ended.
     logged_in_at: Option<Mono>,
     /// Since when the primary has passed every health check.
@@ -79,11 +79,11 @@ pub struct Failback {
 impl Failback {
     pub fn new(back_after_millis: u64, now: Mono) -> Self {
         let shortest_millis =
-            (back_after_millis / PROBES).clamp(PROBE_PAUSE_MILLIS_MIN, PROBE_PAUSE_MILLIS_MAX);
+            (back_after_millis / HEALTH_CHECKS).clamp(CHECK_PAUSE_MILLIS_MIN, CHECK_PAUSE_MILLIS_MAX);
         Self {
             shortest_millis,
             pause_millis: shortest_millis,
-            probe_at: now.plus_millis(shortest_millis),
+            check_at: now.plus_millis(shortest_millis),
             running: None,
             logged_in_at: None,
             healthy_since: None,
@@ -102,7 +102,7 @@ impl Failback {
         self.healthy_since.is_some()
     }
 
-    pub(crate) fn running(&self) -> Option<ProbeDepth> {
+    pub(crate) fn running(&self) -> Option<HealthCheckDepth> {
         self.running
     }
 
@@ -113,7 +113,7 @@ impl Failback {
     /// Whether a test login is in progress, or has ended within [`TAKEOVER_MILLIS`].
     pub(crate) fn has_just_logged_in(&self, now: Mono) -> bool {
         let is_recent = self.logged_in_at.is_some_and(|at| now.millis_since(at) < TAKEOVER_MILLIS);
-        is_recent || self.running == Some(ProbeDepth::Login)
+        is_recent || self.running == Some(HealthCheckDepth::Login)
     }
 
     pub fn next_deadline(&self) -> Option<Mono> {
@@ -123,37 +123,42 @@ impl Failback {
         );
         match self.phase {
             Phase::InUse | Phase::TestingLogin if self.running.is_some() => None,
-            Phase::InUse | Phase::TestingLogin => Some(self.probe_at),
+            Phase::InUse | Phase::TestingLogin => Some(self.check_at),
             Phase::Draining | Phase::Asking => self.leave_by,
             Phase::Drained => None,
         }
     }
 
-    pub fn poll_probe(&mut self, are_independent: bool, now: Mono) -> Option<ProbeDepth> {
-        let is_due = matches!(self.phase, Phase::InUse | Phase::TestingLogin) && self.probe_at <= now;
+    pub fn poll_health_check(&mut self, are_independent: bool, now: Mono) -> Option<HealthCheckDepth> {
+        let is_due = matches!(self.phase, Phase::InUse | Phase::TestingLogin) && self.check_at <= now;
         if self.running.is_some() || !is_due {
             return None;
         }
         // Log in only at an independent primary or for the final test: in a cluster, a login ends the connection
         // in use.
         let needs_login = are_independent || self.phase == Phase::TestingLogin;
-        self.running = Some(if needs_login { ProbeDepth::Login } else { ProbeDepth::Knock });
+        self.running = Some(if needs_login { HealthCheckDepth::Login } else { HealthCheckDepth::Connect });
         self.running
     }
 
     /// Records the result of a health check. Returns `true` if it has failed during the return, which is cancelled.
-    pub(crate) fn probed(&mut self, is_healthy: bool, back_after_millis: u64, now: Mono) -> bool {
-        if self.running.take() == Some(ProbeDepth::Login) {
+    pub(crate) fn record_health_check(
+        &mut self,
+        is_healthy: bool,
+        back_after_millis: u64,
+        now: Mono,
+    ) -> bool {
+        if self.running.take() == Some(HealthCheckDepth::Login) {
             self.logged_in_at = Some(now);
         }
         if !is_healthy {
             self.healthy_since = None;
-            self.probe_at = now.plus_millis(self.pause_millis);
+            self.check_at = now.plus_millis(self.pause_millis);
             self.pause_millis = (2 * self.pause_millis).min(OFFLINE_BACKOFF_FACTOR * self.shortest_millis);
             return std::mem::replace(&mut self.phase, Phase::InUse) != Phase::InUse;
         }
         self.pause_millis = self.shortest_millis;
-        self.probe_at = now.plus_millis(self.pause_millis);
+        self.check_at = now.plus_millis(self.pause_millis);
         let since = *self.healthy_since.get_or_insert(now);
         match self.phase {
             Phase::TestingLogin => {
@@ -172,15 +177,15 @@ impl Failback {
     }
 
     pub(crate) fn postpone(&mut self, at: Mono) {
-        self.probe_at = self.probe_at.max(at);
+        self.check_at = self.check_at.max(at);
     }
 
     pub(crate) fn hasten(&mut self, now: Mono) {
-        self.probe_at = self.probe_at.min(now.plus_millis(self.pause_millis));
+        self.check_at = self.check_at.min(now.plus_millis(self.pause_millis));
     }
 
     /// The next step of the return. `is_known`: it is known whether the addresses are one cluster.
-    pub fn part(&mut self, is_idle: bool, is_known: bool, now: Mono) -> ReturnStep {
+    pub fn next_return_step(&mut self, is_idle: bool, is_known: bool, now: Mono) -> ReturnStep {
         let leave_by = *self.leave_by.get_or_insert(now.plus_millis(PARTING_MILLIS_MAX));
         match self.phase {
             Phase::Drained => ReturnStep::Go { forget: true },
@@ -191,7 +196,7 @@ impl Failback {
             }
             Phase::Draining if is_idle => {
                 self.phase = Phase::TestingLogin;
-                self.probe_at = now;
+                self.check_at = now;
                 ReturnStep::Wait
             }
             _ => ReturnStep::Wait,

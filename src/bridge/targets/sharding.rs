@@ -6,20 +6,20 @@
 
 use std::sync::Arc;
 
-use tidegate_model::link::placement::{Brokers, KeyLevels, backups, fnv};
-use tidegate_model::link::sharding::{ShardingConfig, TopicKeys};
+use tidegate_model::bridge::placement::{BrokerRanking, KeyLevels, backups, fnv};
+use tidegate_model::bridge::sharding::{ShardKeySource, ShardingConfig};
 use tidegate_model::{Priority, topic};
 
 use crate::config::address::Address;
 use crate::config::rules::{Direction, RuleSet};
-use crate::config::standbys::Standbys;
-use crate::config::{LinkConfig, Rule, Upstream};
+use crate::config::standbys::StandbyKind;
+use crate::config::{LinkConfig, Rule, ShardConfig};
 
 /// Computes the sharding key of a local topic from its name at the central brokers.
 #[derive(Debug)]
 struct Keys(RuleSet);
 
-impl TopicKeys for Keys {
+impl ShardKeySource for Keys {
     fn key(&self, topic: &str) -> (u64, u8) {
         match self.0.map(topic) {
             Some((remote, rule)) => (key_of(&remote, rule), rule.masters),
@@ -50,18 +50,18 @@ impl LinkConfig {
     }
 
     /// Whether the link's central broker was removed from the configuration.
-    pub fn is_over(&self) -> bool {
-        self.upstream.as_ref().is_some_and(|upstream| upstream.is_over)
+    pub fn is_removed(&self) -> bool {
+        self.upstream.as_ref().is_some_and(|upstream| upstream.is_removed)
     }
 
     /// Whether the link receives the messages that wait in the session of this gateway's former client ID.
     pub fn drains_old_session(&self) -> bool {
-        self.is_over() && !self.inbound.is_empty()
+        self.is_removed() && !self.inbound.is_empty()
     }
 
     /// Whether the link is to unsubscribe, so that its old session collects no new messages.
-    pub fn is_quiet(&self) -> bool {
-        self.upstream.as_ref().is_some_and(|upstream| upstream.is_quiet)
+    pub fn must_unsubscribe(&self) -> bool {
+        self.upstream.as_ref().is_some_and(|upstream| upstream.must_unsubscribe)
     }
 
     /// The link's client ID and the URL of its primary, by which a later run finds the session. Empty if the
@@ -77,7 +77,7 @@ impl LinkConfig {
     /// The configured link in `links` that has the same bridge and the same primary as this one.
     fn successor<'a>(&self, links: &'a [Self]) -> Option<&'a Self> {
         let is_successor = |other: &&Self| {
-            !other.is_over() && other.bridge() == self.bridge() && other.place(0) == self.place(0)
+            !other.is_removed() && other.bridge() == self.bridge() && other.place(0) == self.place(0)
         };
         links.iter().find(is_successor)
     }
@@ -86,7 +86,7 @@ impl LinkConfig {
     /// session there belongs to that link, which a second login would disconnect.
     pub fn has_client_id_conflict(&self, links: &[Self]) -> bool {
         links.iter().any(|other| {
-            !other.is_over() && other.client_id == self.client_id && self.shares_address_with(other)
+            !other.is_removed() && other.client_id == self.client_id && self.shares_address_with(other)
         })
     }
 
@@ -108,9 +108,9 @@ impl LinkConfig {
     pub fn can_become(&self, new: &Self) -> bool {
         let is_same_cluster = || (&self.addresses, &self.websockets) == (&new.addresses, &new.websockets);
         self.upstream.is_some()
-            && self.is_over() == new.is_over()
+            && self.is_removed() == new.is_removed()
             && self.place(0) == new.place(0)
-            && (self.standbys == Standbys::Others || is_same_cluster())
+            && (self.standbys == StandbyKind::OtherShards || is_same_cluster())
             && self.with_shard_of(new) == *new
     }
 
@@ -132,7 +132,7 @@ impl LinkConfig {
     pub fn for_broker(mut self, name: &str, weight: u8) -> Self {
         self.name = format!("{}/{name}", self.bridge());
         self.client_id = format!("{}-{name}", self.client_id);
-        self.upstream = Some(Upstream { name: name.to_owned(), weight, ..Upstream::default() });
+        self.upstream = Some(ShardConfig { name: name.to_owned(), weight, ..ShardConfig::default() });
         self
     }
 
@@ -152,7 +152,11 @@ impl LinkConfig {
             own_state_topic: None,
             presence: None,
             inbound: Vec::new(),
-            upstream: Some(Upstream { name: broker.to_owned(), is_over: true, ..Upstream::default() }),
+            upstream: Some(ShardConfig {
+                name: broker.to_owned(),
+                is_removed: true,
+                ..ShardConfig::default()
+            }),
             ..self.clone()
         }
     }
@@ -193,7 +197,8 @@ pub fn draining_links(
     is_at_primary: impl Fn(&str) -> bool,
 ) -> Vec<LinkConfig> {
     let mut found = Vec::new();
-    let is_done = |link: &LinkConfig| link.is_over() && link.is_quiet() && is_at_primary(&link.name);
+    let is_done =
+        |link: &LinkConfig| link.is_removed() && link.must_unsubscribe() && is_at_primary(&link.name);
     let waits = |link: &&LinkConfig| !(link.inbound.is_empty() || is_done(link));
     for link in old.iter().filter(waits) {
         let is_gone = new.iter().all(|other| other.name != link.name);
@@ -212,16 +217,16 @@ pub fn draining_links(
     found
 }
 
-/// As [`draining_links`], at the start of the process. `noted` has the name of each link of the earlier run,
+/// As [`draining_links`], at the start of the process. `saved` has the name of each link of the earlier run,
 /// with its [stored identity](LinkConfig::session_identity). The current `in` rules apply to what waits
 /// there.
-pub fn recalled(noted: impl Iterator<Item = (String, Vec<String>)>, new: &[LinkConfig]) -> Vec<LinkConfig> {
-    let old = noted.filter_map(|(name, session_identity)| {
+pub fn recalled(saved: impl Iterator<Item = (String, Vec<String>)>, new: &[LinkConfig]) -> Vec<LinkConfig> {
+    let old = saved.filter_map(|(name, session_identity)| {
         let [client_id, url] = <[String; 2]>::try_from(session_identity).ok()?;
         let (bridge, broker) = name.split_once('/').unwrap_or((&*name, ""));
-        let mut links = new.iter().filter(|link| !link.is_over() && link.bridge() == bridge);
+        let mut links = new.iter().filter(|link| !link.is_removed() && link.bridge() == bridge);
         let next = links.find(|link| link.url(0).as_ref() == Some(&url))?;
-        let upstream = Some(Upstream { name: broker.to_owned(), ..Upstream::default() });
+        let upstream = Some(ShardConfig { name: broker.to_owned(), ..ShardConfig::default() });
         Some(LinkConfig { name: name.clone(), client_id, upstream, ..next.clone() })
     });
     draining_links(&old.collect::<Vec<_>>(), new, |_| false)
@@ -232,9 +237,10 @@ pub fn recalled(noted: impl Iterator<Item = (String, Vec<String>)>, new: &[LinkC
 pub fn ready_to_unsubscribe(running: &[LinkConfig], is_at_primary: impl Fn(&str) -> bool) -> Vec<LinkConfig> {
     let is_replaced =
         |link: &&LinkConfig| link.successor(running).is_none_or(|next| is_at_primary(&next.name));
-    let waiting = running.iter().filter(|link| link.drains_old_session() && !link.is_quiet());
+    let waiting = running.iter().filter(|link| link.drains_old_session() && !link.must_unsubscribe());
     let quiet = |link: &LinkConfig| {
-        let upstream = link.upstream.clone().map(|upstream| Upstream { is_quiet: true, ..upstream });
+        let upstream =
+            link.upstream.clone().map(|upstream| ShardConfig { must_unsubscribe: true, ..upstream });
         LinkConfig { upstream, ..link.clone() }
     };
     waiting.filter(is_replaced).map(quiet).collect()
@@ -243,7 +249,7 @@ pub fn ready_to_unsubscribe(running: &[LinkConfig], is_at_primary: impl Fn(&str)
 /// The links of each bridge, in the order of the configuration, without those of removed shards.
 fn bridges(links: &[LinkConfig]) -> Vec<Vec<&LinkConfig>> {
     let mut bridges: Vec<Vec<&LinkConfig>> = Vec::new();
-    for link in links.iter().filter(|link| !link.is_over()) {
+    for link in links.iter().filter(|link| !link.is_removed()) {
         match bridges.iter_mut().find(|bridge| bridge[0].bridge() == link.bridge()) {
             Some(bridge) => bridge.push(link),
             None => bridges.push(vec![link]),
@@ -278,7 +284,7 @@ fn failover_millis(link: &LinkConfig) -> u64 {
 
 /// Where a topic goes by the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Destination {
+pub struct TopicDestination {
     /// The name of the bridge.
     pub bridge: String,
     /// The topic at the central broker. `None`: no rule forwards it.
@@ -289,12 +295,12 @@ pub struct Destination {
     /// is not sharded.
     pub brokers: Vec<String>,
     /// What decides about the topic. `None`: no rule forwards it.
-    pub route: Option<Route>,
+    pub route: Option<TopicRoute>,
 }
 
 /// The rules that decide about a forwarded topic, and the queue in which its messages wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Route {
+pub struct TopicRoute {
     /// The index of the first `out` rule that matches.
     pub rule: usize,
     /// The priority of the topic's messages.
@@ -306,13 +312,13 @@ pub struct Route {
 }
 
 /// Where the messages on a topic go, for each bridge.
-pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<Destination> {
+pub fn destinations(links: &[LinkConfig], topic: &str) -> Vec<TopicDestination> {
     bridges(links).into_iter().map(|bridge| destination(&bridge, topic)).collect()
 }
 
-fn destination(bridge: &[&LinkConfig], topic: &str) -> Destination {
+fn destination(bridge: &[&LinkConfig], topic: &str) -> TopicDestination {
     let first = bridge[0];
-    let mut found = Destination { bridge: first.bridge().to_owned(), ..Destination::default() };
+    let mut found = TopicDestination { bridge: first.bridge().to_owned(), ..TopicDestination::default() };
     // Apply `exclude` only to ordinary topics. A named queue is forwarded only by a rule with its whole name.
     if !topic::is_queue(topic) {
         found.exclusion = first.exclusion_of(topic).map(str::to_owned);
@@ -323,7 +329,7 @@ fn destination(bridge: &[&LinkConfig], topic: &str) -> Destination {
     let rules = RuleSet::new(Direction::Out, &first.out);
     let Some((remote, rule)) = rules.map(topic) else { return found };
     let gateway = fnv(first.via_id().as_bytes());
-    let master = Brokers::new(brokers(bridge)).master(key_of(&remote, rule), rule.masters, gateway);
+    let master = BrokerRanking::new(brokers(bridge)).master(key_of(&remote, rule), rule.masters, gateway);
     let own = master.map_or(first, |at| bridge[at]);
     if !own.broker().is_empty() {
         found.brokers = [vec![own.broker().to_owned()], standby_shards(bridge, own)].concat();
@@ -335,7 +341,7 @@ fn destination(bridge: &[&LinkConfig], topic: &str) -> Destination {
 }
 
 /// The route of `topic`, which `rule` of `rules` forwards over `link`.
-fn route(rules: &RuleSet, rule: &Rule, link: &LinkConfig, topic: &str) -> Option<Route> {
+fn route(rules: &RuleSet, rule: &Rule, link: &LinkConfig, topic: &str) -> Option<TopicRoute> {
     let is_queue = topic::is_queue(topic);
     let priority = match is_queue {
         true => rules.priority_of_queue(topic)?,
@@ -344,7 +350,7 @@ fn route(rules: &RuleSet, rule: &Rule, link: &LinkConfig, topic: &str) -> Option
     let sets_priority = |(filter, other): (&str, &Rule)| {
         other.names_priority && other.priority == priority && topic::matches(filter, topic)
     };
-    Some(Route {
+    Some(TopicRoute {
         rule: link.out.iter().position(|other| other == rule)?,
         priority,
         priority_rule: rules.subscriptions().position(sets_priority),
@@ -353,12 +359,12 @@ fn route(rules: &RuleSet, rule: &Rule, link: &LinkConfig, topic: &str) -> Option
 }
 
 /// The name and the shards of each sharded bridge.
-pub fn shares(links: &[LinkConfig]) -> Vec<(String, Vec<Share>)> {
+pub fn shares(links: &[LinkConfig]) -> Vec<(String, Vec<ShardShare>)> {
     let several = bridges(links).into_iter().filter(|bridge| bridge[0].upstream.is_some());
     let share = |bridge: &[&LinkConfig], link: &LinkConfig| {
         let list = brokers(bridge);
         let all: u32 = list.iter().map(|(_, weight)| u32::from(*weight)).sum();
-        Share {
+        ShardShare {
             broker: link.broker().to_owned(),
             percent: u32::from(weight(link)) * 100 / all.max(1),
             client_id: link.client_id.clone(),
@@ -375,7 +381,7 @@ pub fn shares(links: &[LinkConfig]) -> Vec<(String, Vec<Share>)> {
 
 /// One shard and its share of a bridge's topics, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Share {
+pub struct ShardShare {
     /// The shard's name.
     pub broker: String,
     /// The shard's share of the topics, in percent.
@@ -402,7 +408,7 @@ fn brokers<'a>(bridge: &[&'a LinkConfig]) -> Vec<(&'a str, u8)> {
 pub(crate) fn mark(rules: &[Rule], gateway: &str) -> u64 {
     let mut text = String::new();
     for rule in rules {
-        let made = rule.remote_topic.as_ref().map(|template| (template.fill("t"), template.holds_topic()));
+        let made = rule.remote_topic.as_ref().map(|template| (template.fill("t"), template.contains_topic()));
         let levels = match &rule.key {
             KeyLevels::All => Vec::new(),
             KeyLevels::First(count) => vec![0, *count],
@@ -503,16 +509,16 @@ mod tests {
             ring(&["a", "b"]).into_iter().zip([1, 2]).map(|(link, port)| with(link, port)).collect();
         let names = |old: &[LinkConfig], new: &[LinkConfig], is_done| {
             let found = draining_links(old, new, |_| is_done);
-            assert!(found.iter().all(|link| link.is_over() && link.place(0) == plain[0].place(0)));
+            assert!(found.iter().all(|link| link.is_removed() && link.place(0) == plain[0].place(0)));
             found.into_iter().map(|link| format!("{} {}", link.name, link.client_id)).collect::<Vec<_>>()
         };
         assert_eq!(names(&plain, &ring, false), ["dc gw"]);
         assert_eq!(names(&ring, &plain, false), ["dc/a gw-a"]);
         assert!(names(&ring, &ring[1..], false).is_empty(), "nobody goes there any more");
         for (old, new) in [(&plain[..], &ring[..]), (&ring[..], &plain[..]), (&ring[..], &ring[..])] {
-            let noted = old.iter().map(|link| (link.name.clone(), link.session_identity()));
+            let saved = old.iter().map(|link| (link.name.clone(), link.session_identity()));
             assert_eq!(
-                recalled(noted, new),
+                recalled(saved, new),
                 draining_links(old, new, |_| false),
                 "a restart changes nothing"
             );
@@ -521,7 +527,7 @@ mod tests {
         assert_eq!(names(&running, &ring, true), ["dc gw"], "it is still needed");
         assert!(ready_to_unsubscribe(&running, |name| name != "dc/a").is_empty());
         let quiet = ready_to_unsubscribe(&running, |name| name == "dc/a");
-        assert!(quiet[0].is_quiet() && running[0].can_become(&quiet[0]));
+        assert!(quiet[0].must_unsubscribe() && running[0].can_become(&quiet[0]));
         assert_eq!(names(&quiet, &ring, false), ["dc gw"], "it has not been there");
         assert!(names(&quiet, &ring, true).is_empty());
     }
@@ -560,7 +566,8 @@ mod tests {
         let needs = |names: &'static [&str]| move |_: &str| names.iter().map(|name| (*name).into()).collect();
         assert!(leftovers(&ring(&["a", "b"]), needs(&["a", "b"])).is_empty());
         let left = leftovers(&ring(&["a", "b"]), needs(&["a", "c", ""]));
-        let names: Vec<_> = left.iter().map(|link| (&*link.name, &*link.client_id, link.is_over())).collect();
+        let names: Vec<_> =
+            left.iter().map(|link| (&*link.name, &*link.client_id, link.is_removed())).collect();
         assert_eq!(names, [("dc/c", "gw-c", true), ("dc", "gw", true)]);
         let [back] = &leftovers(&[link("dc")], needs(&["a", ""]))[..] else { panic!("one link") };
         assert_eq!((&*back.name, &*back.client_id, back.bridge()), ("dc/a", "gw-a", "dc"));

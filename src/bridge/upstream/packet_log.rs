@@ -6,11 +6,11 @@
 use std::fmt::Display;
 
 use tidegate_mqtt::Version;
-use tidegate_mqtt::summary::Summary;
+use tidegate_mqtt::summary::PacketSummary;
 use tracing::level_filters::LevelFilter;
 use tracing::trace;
 
-use crate::config::Protocol;
+use crate::config::MqttVersion;
 
 const PACKETS: &str = "tidegate_bridge::packets";
 
@@ -20,14 +20,14 @@ pub(crate) fn is_on() -> bool {
 }
 
 /// The MQTT packet at the front of `bytes` in words.
-pub(super) fn mqtt_summary(protocol: Protocol, bytes: &[u8]) -> Option<Summary> {
+pub(super) fn mqtt_summary(protocol: MqttVersion, bytes: &[u8]) -> Option<PacketSummary> {
     match protocol {
-        Protocol::V4 => Summary::of(Version::V311, bytes),
-        Protocol::V5 => Summary::of(Version::V5, bytes),
+        MqttVersion::V4 => PacketSummary::of(Version::V311, bytes),
+        MqttVersion::V5 => PacketSummary::of(Version::V5, bytes),
     }
 }
 
-pub(super) fn mqtt_packets(bridge: &str, verb: &str, protocol: Protocol, mut bytes: &[u8]) {
+pub(super) fn mqtt_packets(bridge: &str, verb: &str, protocol: MqttVersion, mut bytes: &[u8]) {
     while let Some(summary) = mqtt_summary(protocol, bytes) {
         packet(bridge, verb, &summary);
         bytes = bytes.get(summary.packet_bytes()..).unwrap_or_default();
@@ -36,7 +36,7 @@ pub(super) fn mqtt_packets(bridge: &str, verb: &str, protocol: Protocol, mut byt
 
 #[cold]
 pub(super) fn stomp_frames(bridge: &str, verb: &str, bytes: &[u8]) {
-    for summary in tidegate_stomp::summary::Summary::all(bytes) {
+    for summary in tidegate_stomp::summary::FrameSummary::all(bytes) {
         packet(bridge, verb, &summary);
     }
 }

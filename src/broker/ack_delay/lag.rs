@@ -11,7 +11,7 @@ pub(crate) const LAG_MILLIS_MAX: u16 = 500;
 
 /// An estimate of the time that a queue's consumer takes to settle a message.
 #[derive(Debug)]
-pub(crate) struct Lag {
+pub(crate) struct SettleLag {
     peak_millis: u16,
     /// When the estimate `peak_millis` was last updated.
     measured_at: Wall,
@@ -19,13 +19,13 @@ pub(crate) struct Lag {
     progress_at: Wall,
 }
 
-impl Default for Lag {
+impl Default for SettleLag {
     fn default() -> Self {
         Self { peak_millis: LAG_MILLIS_MAX, measured_at: Wall(0), progress_at: Wall(0) }
     }
 }
 
-impl Lag {
+impl SettleLag {
     /// Updates the estimate with a message that the consumer has settled `now`.
     #[inline]
     pub(crate) fn on_settle(&mut self, published: Wall, now: Wall) {
@@ -61,8 +61,8 @@ mod tests {
     use super::*;
 
     /// A message each second up to the 20th, settled after 300 ms.
-    fn steady() -> Lag {
-        let mut lag = Lag::default();
+    fn steady() -> SettleLag {
+        let mut lag = SettleLag::default();
         for second in 1..20 {
             lag.on_settle(Wall(second * 1000), Wall(second * 1000 + 300));
         }

@@ -8,7 +8,7 @@
 //!
 //! - The disk has become quicker than its estimate. [`CommitTime`] errs low, and times a commit again.
 //! - The consumer acknowledges only after the publisher has been acknowledged, as in a program that is both.
-//!   [`Misses`] makes short holds ever rarer for a publisher whose holds run out.
+//!   [`ShortHoldBackoff`] makes short holds ever rarer for a publisher whose holds run out.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ impl CommitTime {
 ///
 /// The first miss is forgiven, since any consumer is late now and then.
 #[derive(Debug, Default)]
-pub(super) struct Misses {
+pub(super) struct ShortHoldBackoff {
     /// The start and the end of the latest short hold, until an acknowledgement has left.
     running: Option<(Mono, Mono)>,
     /// The factor for the next miss: 0, 1, 3, 7 and so on.
@@ -84,7 +84,7 @@ pub(super) struct Misses {
     backoff_until: Mono,
 }
 
-impl Misses {
+impl ShortHoldBackoff {
     /// Whether the publisher may get a short hold.
     #[inline]
     pub(super) fn allow_hold(&self, now: Mono) -> bool {
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn the_backoff_doubles_with_each_miss_in_a_row() {
-        let mut misses = Misses::default();
+        let mut misses = ShortHoldBackoff::default();
         let mut backoff_after = |took_millis| {
             misses.on_hold(at(5), at(0));
             misses.backoff_until = at(took_millis);

@@ -1,6 +1,6 @@
 //! A client's acknowledgements, and their consequences outside of the dispatcher.
 
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 use tidegate_model::{CloseReason, Now, SessionKey};
 
 use crate::Broker;
@@ -18,7 +18,7 @@ impl Broker {
         take: impl FnOnce(&mut Dispatcher) -> AckOutcome,
     ) {
         match take(&mut self.dispatcher) {
-            AckOutcome::Settled => self.links.sharding.note_settled(&mut self.dispatcher, key, now),
+            AckOutcome::Settled => self.bridges.sharding.on_settled(&mut self.dispatcher, key, now),
             AckOutcome::Other => {}
             AckOutcome::Violation => self.violation(key, now),
         }
@@ -28,8 +28,9 @@ impl Broker {
     #[cold]
     pub(super) fn violation(&mut self, key: SessionKey, now: Now) {
         self.dispatcher.stats.violations += 1;
-        self.dispatcher
-            .notice(key, "", |_| (Cause::Protocol, "a packet is unexpected in this state".to_owned()));
+        self.dispatcher.record_rejection(key, "", |_| {
+            (RejectionCause::Protocol, "a packet is unexpected in this state".to_owned())
+        });
         self.close(key, CloseReason::ProtocolViolation, now);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tidegate_access::policy::AccessRules;
 use tidegate_access::{Identity, Rights};
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 use tidegate_model::{CloseReason, ConnId, Now};
 
 use crate::Broker;
@@ -35,7 +35,7 @@ impl Broker {
     pub fn end_login(&mut self, conn: ConnId, now: Now) -> bool {
         let Some(key) = self.dispatcher.sessions.of_conn(conn) else { return false };
         self.dispatcher.stats.logins_ended += 1;
-        self.dispatcher.notice(key, "", |_| (Cause::LoginEnded, String::new()));
+        self.dispatcher.record_rejection(key, "", |_| (RejectionCause::LoginEnded, String::new()));
         self.close(key, CloseReason::NotAuthorized, now)
     }
 
@@ -73,7 +73,7 @@ impl Broker {
 
     /// The ACL rules that apply to a client, each with where it is written, and whether everything else is
     /// allowed. `None` if there is no ACL.
-    pub fn rules_about(&self, client_id: &str, user: Option<&str>) -> Option<(Vec<String>, bool)> {
+    pub fn acl_rules_of(&self, client_id: &str, user: Option<&str>) -> Option<(Vec<String>, bool)> {
         let rights = self.rights_of(client_id, user)?;
         Some((rights.texts(), rights.default_allow()))
     }

@@ -2,13 +2,13 @@
 
 use smallvec::SmallVec;
 use tidegate_model::api::{RetainHandling, SubscribeFilter, SubscribeOutcome};
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::topic::{self, Filter};
 use tidegate_model::{ClientEvent, GroupKey, Now, ReplyTag, SessionKey, SubscribeOptions};
 
 use super::verbose;
 use crate::Broker;
-use crate::dispatch::publish::backpressure::Handled;
+use crate::dispatch::publish::backpressure::CommandOutcome;
 use crate::journal::CommitPoint;
 use crate::session::RetainedJob;
 use crate::session::rows::{encode_subscription, numbered_key};
@@ -21,9 +21,9 @@ impl Broker {
         subscription_id: Option<u32>,
         filters: &[SubscribeFilter],
         now: Now,
-    ) -> Handled {
+    ) -> CommandOutcome {
         let mut stored = false;
-        let mut is_refused = false;
+        let mut is_rejected = false;
         let mut joined: SmallVec<[GroupKey; 1]> = SmallVec::new();
         let outcomes = filters
             .iter()
@@ -35,11 +35,11 @@ impl Broker {
                     verbose::subscribed(&self.dispatcher.sessions[key], &asked.filter, granted);
                     granted
                 }
-                Err(refused) => {
-                    is_refused = true;
-                    verbose::subscribed(&self.dispatcher.sessions[key], &asked.filter, refused);
-                    self.dispatcher.notice_subscribe(key, &asked.filter, refused);
-                    refused
+                Err(rejected) => {
+                    is_rejected = true;
+                    verbose::subscribed(&self.dispatcher.sessions[key], &asked.filter, rejected);
+                    self.dispatcher.record_rejected_subscribe(key, &asked.filter, rejected);
+                    rejected
                 }
             })
             .collect();
@@ -49,13 +49,13 @@ impl Broker {
             self.dispatcher.sessions[key].selected_at()
         };
         let event = ClientEvent::Subscribed { tag, outcomes };
-        let handled = Handled::answered(&event, is_refused);
-        self.dispatcher.answer(key, after, event);
+        let handled = CommandOutcome::acknowledged(&event, is_rejected);
+        self.dispatcher.send_ack(key, after, event);
         for group in joined {
             self.dispatcher.pump_group(group, now);
         }
-        self.links.demand.announce(&self.dispatcher.sessions, &mut self.dispatcher.effects, now.wall);
-        self.links.answer_watchers(&mut self.dispatcher, after);
+        self.bridges.demand.announce(&self.dispatcher.sessions, &mut self.dispatcher.effects, now.wall);
+        self.bridges.report_demand(&mut self.dispatcher, after);
         self.dispatcher.wake_retained(key);
         self.dispatcher.run_retained(now);
         handled
@@ -66,7 +66,7 @@ impl Broker {
         key: SessionKey,
         id: Option<u32>,
         asked: &SubscribeFilter,
-    ) -> Result<Subscribed, SubscribeOutcome> {
+    ) -> Result<GrantedSubscription, SubscribeOutcome> {
         let filter = self.dispatcher.check_subscription(key, asked)?;
         let to_queue = topic::is_queue(&filter.filter);
         let old = self.dispatcher.sessions[key].subscriptions().get(&*asked.filter).copied();
@@ -95,13 +95,13 @@ impl Broker {
         {
             let row = encode_subscription(&asked.options, id);
             self.dispatcher.journal.put(
-                Space::Subscription,
+                RowSpace::Subscription,
                 numbered_key(number, asked.filter.as_bytes()),
                 row,
             );
             stored = true;
         }
-        Ok(Subscribed { stored, group })
+        Ok(GrantedSubscription { stored, group })
     }
 
     /// Enters a granted or restored subscription, and tells the parts that count subscriptions.
@@ -117,7 +117,7 @@ impl Broker {
         let group = self.dispatcher.add_subscription(key, text, filter, options, id);
         if is_new {
             self.operate.sys.add_subscription(text);
-            self.links.demand.add_subscription(&self.dispatcher.sessions[key], text);
+            self.bridges.demand.add_subscription(&self.dispatcher.sessions[key], text);
         }
         group
     }
@@ -127,7 +127,7 @@ impl Broker {
         let existed = self.dispatcher.remove_subscription(key, text, now);
         if existed {
             verbose::unsubscribed(&self.dispatcher.sessions[key], text);
-            self.links.demand.remove_subscription(&self.dispatcher.sessions[key], text);
+            self.bridges.demand.remove_subscription(&self.dispatcher.sessions[key], text);
             self.operate.sys.remove_subscription(text);
         }
         existed
@@ -144,15 +144,15 @@ impl Broker {
                 Some(existed)
             })
             .collect();
-        self.links.answer_watchers(&mut self.dispatcher, CommitPoint::PAST);
+        self.bridges.report_demand(&mut self.dispatcher, CommitPoint::PAST);
         let after = if stored { self.dispatcher.journal.commit_point() } else { CommitPoint::PAST };
-        self.dispatcher.answer(key, after, ClientEvent::Unsubscribed { tag, existed });
+        self.dispatcher.send_ack(key, after, ClientEvent::Unsubscribed { tag, existed });
     }
 }
 
 /// What a granted subscription did.
 #[derive(Debug)]
-pub(crate) struct Subscribed {
+pub(crate) struct GrantedSubscription {
     stored: bool,
     group: Option<GroupKey>,
 }

@@ -3,7 +3,7 @@
 
 use tidegate_model::SessionExpiry;
 use tidegate_model::api::{ConsumeOutcome, PublishOutcome, SubscribeOutcome};
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::span;
 use tracing::debug;
 

@@ -4,7 +4,7 @@ use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Mono, Now, Que
 
 use crate::Broker;
 use crate::journal::CommitPoint;
-use crate::queue::flow_control::Wait;
+use crate::queue::flow_control::ConsumerWait;
 use crate::queue::overflow::OverflowOutcome;
 
 impl Broker {
@@ -36,20 +36,20 @@ impl Broker {
 
     /// Memory of the acks that wait for the store, in bytes.
     #[inline]
-    pub fn answers_memory(&self) -> u64 {
-        self.dispatcher.journal.answers_memory()
+    pub fn pending_acks_memory(&self) -> u64 {
+        self.dispatcher.journal.pending_acks_memory()
     }
 
     /// Whether the acks that wait for the store use more than
-    /// [`answers_bytes_high`](tidegate_model::BrokerConfig::answers_bytes_high).
-    pub fn has_many_answers(&self) -> bool {
-        self.dispatcher.journal.has_many_answers()
+    /// [`pending_acks_bytes_high`](tidegate_model::BrokerConfig::pending_acks_bytes_high).
+    pub fn has_many_pending_acks(&self) -> bool {
+        self.dispatcher.journal.has_many_pending_acks()
     }
 
-    /// Returns and clears the connection that last added a waiting ack above `answers_bytes_high`.
+    /// Returns and clears the connection that last added a waiting ack above `pending_acks_bytes_high`.
     #[inline]
-    pub fn take_over_mark(&mut self) -> Option<ConnId> {
-        self.dispatcher.journal.take_over_mark()
+    pub fn take_conn_over_ack_limit(&mut self) -> Option<ConnId> {
+        self.dispatcher.journal.take_conn_over_ack_limit()
     }
 
     /// Requests an immediate commit of all operations so far. Pass the result to
@@ -88,13 +88,13 @@ impl Broker {
     }
 
     /// Whether flow control still makes the publisher on `conn` wait for its consumer.
-    pub fn keeps_waiting(&mut self, conn: ConnId, wait: &Wait, now: Now) -> bool {
+    pub fn keeps_waiting(&mut self, conn: ConnId, wait: &ConsumerWait, now: Now) -> bool {
         self.dispatcher.keeps_waiting(conn, wait, now)
     }
 
     /// Exempts the client from flow control for `micros` microseconds.
     pub fn let_through(&mut self, conn: ConnId, micros: u64, now: Now) {
-        self.dispatcher.let_through(conn, micros, now);
+        self.dispatcher.exempt_from_waiting(conn, micros, now);
     }
 
     /// Checks the progress of the consumers that publishers wait for, if that is due.
@@ -115,6 +115,6 @@ impl Broker {
     /// Whether deliveries are in flight to the client.
     pub fn owes_acknowledgements(&self, conn: ConnId) -> bool {
         let sessions = &self.dispatcher.sessions;
-        sessions.of_conn(conn).is_some_and(|key| sessions[key].inflight().count() > 0)
+        sessions.of_conn(conn).is_some_and(|key| sessions[key].in_flight().count() > 0)
     }
 }

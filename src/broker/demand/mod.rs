@@ -5,12 +5,12 @@
 mod queues;
 mod retained;
 
-pub(crate) use queues::{Demand, QueueDemand};
-pub(crate) use retained::{Growth, RetainedDemand};
+pub(crate) use queues::{QueueDemand, TransactionDemand};
+pub(crate) use retained::{RetainedDemand, TableGrowth};
 
 /// The facts about a new message that decide whether it gets disk space.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Claim {
+pub(crate) struct DiskClaim {
     /// The message's size in bytes.
     pub(crate) size: u32,
     /// The percentage at which the disk counts as full for the message's topic.
@@ -23,7 +23,7 @@ pub(crate) struct Claim {
     pub(crate) is_best_effort: bool,
 }
 
-impl Claim {
+impl DiskClaim {
     /// The request for disk space of an ordinary message: no alarm, no will, and none queued under
     /// `keep_qos0`.
     pub(crate) fn new(size: u32, disk_part: Option<u8>) -> Self {
@@ -33,7 +33,7 @@ impl Claim {
 
 /// Why a queue has no room for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoSpace {
+pub(crate) enum ShortageCause {
     /// The queue's session is stalled, and misses new messages because it fills the disk.
     Stalled,
     /// The disk is filling, and nothing was promised for the message.

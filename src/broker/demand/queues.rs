@@ -8,30 +8,30 @@
 
 use std::collections::BTreeMap;
 
-use super::Claim;
+use super::DiskClaim;
 use crate::queue::QueueRef;
-use crate::queue::overflow::Amount;
+use crate::queue::overflow::MessageAmount;
 
 /// The memory of one entry, in a tree whose nodes may be half empty.
 const ENTRY_BYTES: u64 = 2 * size_of::<(QueueRef, QueueDemand)>() as u64;
 
 /// What some messages ask of each queue.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Demand {
+pub(crate) struct TransactionDemand {
     by_queue: BTreeMap<QueueRef, QueueDemand>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QueueDemand {
-    pub(crate) amount: Amount,
+    pub(crate) amount: MessageAmount,
     /// Where this finds room, each of the messages alone does.
-    pub(crate) hardest: Claim,
+    pub(crate) hardest: DiskClaim,
 }
 
-impl Demand {
+impl TransactionDemand {
     /// Adds one copy of a message.
-    pub(crate) fn add(&mut self, queue: QueueRef, claim: Claim) {
-        self.add_sum(queue, QueueDemand { amount: Amount::of_one(claim.size), hardest: claim });
+    pub(crate) fn add(&mut self, queue: QueueRef, claim: DiskClaim) {
+        self.add_sum(queue, QueueDemand { amount: MessageAmount::of_one(claim.size), hardest: claim });
     }
 
     pub(crate) fn add_all(&mut self, other: &Self) {
@@ -51,7 +51,7 @@ impl Demand {
         new.count() as u64 * ENTRY_BYTES
     }
 
-    pub(crate) fn of(&self, queue: QueueRef) -> Amount {
+    pub(crate) fn of(&self, queue: QueueRef) -> MessageAmount {
         self.by_queue.get(&queue).map(|demand| demand.amount).unwrap_or_default()
     }
 
@@ -60,7 +60,8 @@ impl Demand {
     }
 
     fn add_sum(&mut self, queue: QueueRef, new: QueueDemand) {
-        let sum = self.by_queue.entry(queue).or_insert(QueueDemand { amount: Amount::default(), ..new });
+        let sum =
+            self.by_queue.entry(queue).or_insert(QueueDemand { amount: MessageAmount::default(), ..new });
         sum.amount = sum.amount + new.amount;
         sum.hardest = harder(sum.hardest, new.hardest);
     }
@@ -68,11 +69,11 @@ impl Demand {
 
 /// A claim that finds room only where both do. A message under `keep_qos0` is never rejected, and so does not
 /// count beside another.
-fn harder(one: Claim, other: Claim) -> Claim {
+fn harder(one: DiskClaim, other: DiskClaim) -> DiskClaim {
     match (one.is_kept, other.is_kept) {
         (false, true) => one,
         (true, false) => other,
-        _ => Claim {
+        _ => DiskClaim {
             size: one.size.max(other.size),
             disk_part: one.disk_part.into_iter().chain(other.disk_part).min(),
             is_urgent: one.is_urgent && other.is_urgent,

@@ -13,10 +13,10 @@ const ENTRY_BYTES: u64 = 2 * size_of::<(u64, u64)>() as u64;
 pub(crate) struct RetainedDemand {
     /// The memory of each changed topic's message, by the hash of the topic. 0 for a deletion.
     costs: BTreeMap<u64, u64>,
-    growth: Growth,
+    growth: TableGrowth,
     /// The most growth at which a message must still be retained: on a new topic, and on one that has a message.
-    for_new_topics: Option<Growth>,
-    for_replacements: Option<Growth>,
+    for_new_topics: Option<TableGrowth>,
+    for_replacements: Option<TableGrowth>,
     /// The bytes that `costs` may take.
     memory_max: u64,
 }
@@ -33,12 +33,12 @@ impl RetainedDemand {
     }
 
     /// The most by which the retained messages have grown when one must be retained. `None`: none needs room.
-    pub(crate) fn peak(&self) -> Option<Growth> {
-        self.for_new_topics.into_iter().chain(self.for_replacements).reduce(Growth::max)
+    pub(crate) fn peak(&self) -> Option<TableGrowth> {
+        self.for_new_topics.into_iter().chain(self.for_replacements).reduce(TableGrowth::max)
     }
 
     /// The growth after all recorded changes.
-    pub(crate) fn growth(&self) -> Growth {
+    pub(crate) fn growth(&self) -> TableGrowth {
         self.growth
     }
 
@@ -48,13 +48,13 @@ impl RetainedDemand {
     }
 
     /// Whether `allows` accepts each growth at which a message must be retained. Its flag is set for a new topic.
-    pub(crate) fn fits(&self, allows: impl Fn(Growth, bool) -> bool) -> bool {
+    pub(crate) fn fits(&self, allows: impl Fn(TableGrowth, bool) -> bool) -> bool {
         self.for_new_topics.is_none_or(|growth| allows(growth, true))
             && self.for_replacements.is_none_or(|growth| allows(growth, false))
     }
 
     /// Records that a message must be retained at this `growth`.
-    pub(crate) fn require(&mut self, growth: Growth, is_new_topic: bool) {
+    pub(crate) fn require(&mut self, growth: TableGrowth, is_new_topic: bool) {
         let peak = if is_new_topic { &mut self.for_new_topics } else { &mut self.for_replacements };
         *peak = Some(peak.unwrap_or(growth).max(growth));
     }
@@ -73,12 +73,12 @@ impl RetainedDemand {
 
 /// By how much the retained messages would change. Deletions make it negative.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Growth {
+pub(crate) struct TableGrowth {
     pub(crate) topics: i64,
     pub(crate) bytes: i64,
 }
 
-impl Growth {
+impl TableGrowth {
     /// Adds that the memory of a topic's message changes. 0 stands for no message.
     pub(crate) fn with(self, before: u64, after: u64) -> Self {
         Self {
@@ -93,7 +93,7 @@ impl Growth {
     }
 }
 
-impl std::ops::Add for Growth {
+impl std::ops::Add for TableGrowth {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -101,7 +101,7 @@ impl std::ops::Add for Growth {
     }
 }
 
-impl std::ops::Sub for Growth {
+impl std::ops::Sub for TableGrowth {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {

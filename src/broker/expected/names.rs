@@ -18,11 +18,11 @@ type Positions = SmallVec<[u32; 4]>;
 
 /// All devices, by name and position.
 #[derive(Debug, Default)]
-pub(super) struct Names(HashMap<Arc<str>, Namesakes>);
+pub(super) struct DevicesByName(HashMap<Arc<str>, DevicesOfName>);
 
 /// The devices of one name, in the order of their rules. Behind them are the former ones that have left a state.
 #[derive(Debug)]
-pub(super) struct Namesakes {
+pub(super) struct DevicesOfName {
     devices: Vec<Device>,
     /// `None` if the name has only one device.
     hub: Option<Box<HubFilters>>,
@@ -35,7 +35,7 @@ struct HubFilters {
     unfiltered: Option<u32>,
 }
 
-impl Names {
+impl DevicesByName {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -47,14 +47,14 @@ impl Names {
 
     /// All devices, in no particular order.
     pub(super) fn devices(&self) -> impl Iterator<Item = &Device> {
-        self.0.values().flat_map(|namesakes| &namesakes.devices)
+        self.0.values().flat_map(|of_name| &of_name.devices)
     }
 
     pub(super) fn devices_of(&self, name: &str) -> &[Device] {
-        self.0.get(name).map_or(&[], |namesakes| &namesakes.devices)
+        self.0.get(name).map_or(&[], |of_name| &of_name.devices)
     }
 
-    pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut Namesakes> {
+    pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut DevicesOfName> {
         self.0.get_mut(name)
     }
 
@@ -73,16 +73,16 @@ impl Names {
         }
         devices.shrink_to_fit();
         let hub = (devices.len() > 1).then(|| Box::new(HubFilters::of(&devices)));
-        self.0.insert(name, Namesakes { devices, hub });
+        self.0.insert(name, DevicesOfName { devices, hub });
     }
 
     pub(super) fn remove(&mut self, name: &str) -> Vec<Device> {
-        self.0.remove(name).map(|namesakes| namesakes.devices).unwrap_or_default()
+        self.0.remove(name).map(|of_name| of_name.devices).unwrap_or_default()
     }
 
     /// Forgets the name's last devices if they are finished. No other device changes its position.
     pub(super) fn forget_finished(&mut self, name: &str) {
-        let Some(Namesakes { devices, .. }) = self.0.get_mut(name) else { return };
+        let Some(DevicesOfName { devices, .. }) = self.0.get_mut(name) else { return };
         while devices.last().is_some_and(Device::is_finished) {
             devices.pop();
         }
@@ -92,7 +92,7 @@ impl Names {
     }
 }
 
-impl Namesakes {
+impl DevicesOfName {
     /// The positions of the devices for which a message on `topic` counts, if its publisher has their name as
     /// this `kind`.
     pub(super) fn awaiting(&mut self, kind: NameKind, topic: &str) -> Positions {

@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::varint::{put_bytes, put_varint, take_varint};
 use tidegate_model::{QueueId, Wall};
 
@@ -29,8 +29,8 @@ const FIRST_STATE_PREFIX: &[u8] = b"expected/";
 const DEVICE_PREFIX: &[u8] = b"watched/";
 pub(super) const UPTIME_KEY: &[u8] = b"watched-uptime";
 
-/// Rows of [`Space::Broker`], by their keys.
-pub(super) type Rows = BTreeMap<Box<[u8]>, Box<[u8]>>;
+/// Rows of [`RowSpace::Broker`], by their keys.
+pub(super) type EncodedRows = BTreeMap<Box<[u8]>, Box<[u8]>>;
 
 /// What the store has of a device.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,8 +48,8 @@ pub(super) struct StoredDevice {
 
 impl StoredDevice {
     /// The rows of the device `id`. There are none if all its fields are empty.
-    pub(super) fn into_rows(mut self, id: &DeviceId) -> Rows {
-        let mut rows = Rows::new();
+    pub(super) fn into_rows(mut self, id: &DeviceId) -> EncodedRows {
+        let mut rows = EncodedRows::new();
         let has_state = self.overdue_since.is_some() || self.topic.is_some();
         if id.position == 0 && has_state {
             let Wall(since) = self.overdue_since.take().unwrap_or_default();
@@ -66,7 +66,7 @@ impl StoredDevice {
     }
 
     /// The devices in the `rows` of one name, in the order of their positions. An unreadable row is left out.
-    pub(super) fn all_in(rows: &Rows) -> Vec<Self> {
+    pub(super) fn all_in(rows: &EncodedRows) -> Vec<Self> {
         let mut devices = BTreeMap::new();
         for (key, value) in rows {
             if let Some((position, _)) = split_device_key(key) {
@@ -115,17 +115,17 @@ pub(super) fn name_in(key: &[u8]) -> Option<Arc<str>> {
 }
 
 /// Turns the stored rows `before` into `after`, and writes nothing for those that stay the same.
-pub(super) fn write_changes(journal: &mut Journal, before: Rows, after: Rows) {
+pub(super) fn write_changes(journal: &mut Journal, before: EncodedRows, after: EncodedRows) {
     if before == after {
         return;
     }
 
     for key in before.keys().filter(|key| !after.contains_key(*key)) {
-        journal.delete(Space::Broker, key.clone());
+        journal.delete(RowSpace::Broker, key.clone());
     }
     for (key, value) in after {
         if before.get(&key) != Some(&value) {
-            journal.put(Space::Broker, key, value);
+            journal.put(RowSpace::Broker, key, value);
         }
     }
     // Commit at once, although no client waits: a power cut must not undo a state that an operator has seen.
@@ -159,7 +159,7 @@ mod tests {
         }
     }
 
-    fn hub_rows() -> Rows {
+    fn hub_rows() -> EncodedRows {
         let id = |position| DeviceId { name: "hub".into(), position };
         let mut rows = sensor("fuel").into_rows(&id(0));
         rows.extend(sensor("bilge").into_rows(&id(1)));
@@ -178,7 +178,7 @@ mod tests {
         let mut rows = hub_rows();
         rows.retain(|key, _| key.starts_with(b"expected/"));
         let row = (Box::from(&b"expected/hub"[..]), Box::from(&b"\x07\0\0\0\0\0\0\0alive/fuel"[..]));
-        assert_eq!(rows, Rows::from([row]));
+        assert_eq!(rows, EncodedRows::from([row]));
     }
 
     #[test]

@@ -9,14 +9,14 @@ use tidegate_model::expected::ExpectedDevice;
 
 /// What a former device is recognized by.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Predecessor {
+pub(super) struct FormerDeviceKey {
     /// The filter of the device's rule, empty if that had none. `None`: it is not known.
     pub(super) filter: Option<Box<str>>,
     pub(super) state_topic: Option<Box<str>>,
 }
 
 /// For each rule, the index of the former device that it takes over. No index occurs twice.
-pub(super) fn assign(rules: &[ExpectedDevice], former: &[Predecessor]) -> Vec<Option<usize>> {
+pub(super) fn assign(rules: &[ExpectedDevice], former: &[FormerDeviceKey]) -> Vec<Option<usize>> {
     let mut pairs = Pairs { of_rules: vec![None; rules.len()], is_taken: vec![false; former.len()] };
     pairs.match_by(
         rules.iter().map(|rule| Some(rule.filter.as_deref().unwrap_or_default())),
@@ -82,9 +82,12 @@ mod tests {
     fn assigned(rules: &str, former: &str) -> Vec<Option<usize>> {
         let parse = |word: &str| {
             let mut parts = word.split(':').map(Box::from);
-            Predecessor { filter: parts.next().filter(|_| !word.starts_with('?')), state_topic: parts.next() }
+            FormerDeviceKey {
+                filter: parts.next().filter(|_| !word.starts_with('?')),
+                state_topic: parts.next(),
+            }
         };
-        let rule = |Predecessor { filter, state_topic }| ExpectedDevice {
+        let rule = |FormerDeviceKey { filter, state_topic }| ExpectedDevice {
             name: "hub".into(),
             kind: NameKind::Client,
             within: Duration::from_secs(1),

@@ -13,11 +13,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tidegate_model::Mono;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::varint::{put_varint, take_varint};
 
 use super::DeviceId;
-use super::names::Names;
+use super::names::DevicesByName;
 use super::rows::UPTIME_KEY;
 use crate::dispatch::{Dispatcher, Timer};
 use crate::journal::Journal;
@@ -57,20 +57,20 @@ impl UsedTimes {
     }
 
     /// Starts over with the devices of new rules, whose rows are up to date.
-    pub(super) fn reset(&mut self, dispatcher: &mut Dispatcher, names: &Names) {
+    pub(super) fn reset(&mut self, dispatcher: &mut Dispatcher, names: &DevicesByName) {
         let unheard = names.devices().filter(|device| device.is_unheard());
         self.unheard = unheard.map(|device| device.id().clone()).collect();
         self.heard.clear();
         self.is_small_site = names.devices().count() <= SMALL_SITE_DEVICES_MAX;
 
         if names.devices().all(|device| device.within().is_none()) && self.stored_millis.take().is_some() {
-            dispatcher.journal.delete(Space::Broker, UPTIME_KEY.into());
+            dispatcher.journal.delete(RowSpace::Broker, UPTIME_KEY.into());
         }
         self.set_timer(dispatcher, names);
     }
 
     /// Records that an unheard device has published, or has become overdue.
-    pub(super) fn end_silence(&mut self, journal: &mut Journal, names: &mut Names, id: DeviceId) {
+    pub(super) fn end_silence(&mut self, journal: &mut Journal, names: &mut DevicesByName, id: DeviceId) {
         self.unheard.remove(&id);
         if names.device(&id).is_some_and(|device| device.has_stored_silence()) {
             self.heard.push(id);
@@ -88,7 +88,7 @@ impl UsedTimes {
 
     /// Deletes the used times of the devices that have published.
     #[inline(never)]
-    pub(super) fn clear_heard(&mut self, journal: &mut Journal, names: &mut Names) {
+    pub(super) fn clear_heard(&mut self, journal: &mut Journal, names: &mut DevicesByName) {
         for id in std::mem::take(&mut self.heard) {
             if let Some(device) = names.device_mut(&id) {
                 device.clear_stored_silence(journal);
@@ -97,7 +97,12 @@ impl UsedTimes {
         }
     }
 
-    pub(super) fn timer_expired(&mut self, dispatcher: &mut Dispatcher, names: &mut Names, now: Mono) {
+    pub(super) fn timer_expired(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        names: &mut DevicesByName,
+        now: Mono,
+    ) {
         self.timer = None;
         // Leave out the devices whose interval has only begun: most publish before it ends, and then need no row.
         self.store(&mut dispatcher.journal, names, now, |within| interval(within) / 2);
@@ -105,7 +110,7 @@ impl UsedTimes {
     }
 
     /// Stores all used times, before an orderly stop.
-    pub(super) fn store_all(&mut self, journal: &mut Journal, names: &mut Names, now: Mono) {
+    pub(super) fn store_all(&mut self, journal: &mut Journal, names: &mut DevicesByName, now: Mono) {
         self.store(journal, names, now, |_| Duration::ZERO);
     }
 
@@ -113,7 +118,7 @@ impl UsedTimes {
     fn store(
         &mut self,
         journal: &mut Journal,
-        names: &mut Names,
+        names: &mut DevicesByName,
         now: Mono,
         used_min: fn(Duration) -> Duration,
     ) {
@@ -148,13 +153,13 @@ impl UsedTimes {
 
         let mut value = Vec::new();
         put_varint(&mut value, millis);
-        journal.put(Space::Broker, UPTIME_KEY.into(), value.into());
+        journal.put(RowSpace::Broker, UPTIME_KEY.into(), value.into());
         journal.make_urgent();
         millis
     }
 
     /// Sets the timer to when the first unheard device has used a whole interval more than the store says.
-    fn set_timer(&mut self, dispatcher: &mut Dispatcher, names: &Names) {
+    fn set_timer(&mut self, dispatcher: &mut Dispatcher, names: &DevicesByName) {
         let due_at = |id: &DeviceId| {
             let device = names.device(id)?;
             let since = if device.has_stored_silence() { self.stored_at? } else { device.silent_since() };
@@ -172,7 +177,7 @@ impl UsedTimes {
 
     /// Compares the lists with a full scan. Returns whether the timer is set.
     #[cfg(any(test, feature = "simulation"))]
-    pub(super) fn check(&self, names: &Names) -> bool {
+    pub(super) fn check(&self, names: &DevicesByName) -> bool {
         let unheard = names.devices().filter(|device| device.is_unheard()).map(|device| device.id().clone());
         assert_eq!(unheard.collect::<BTreeSet<_>>(), self.unheard, "I4: unheard devices");
 

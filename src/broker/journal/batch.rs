@@ -5,7 +5,7 @@
 //! [`compact`](OpenBatch::compact) removes the placeholders at the front.
 
 use tidegate_model::QueueId;
-use tidegate_model::storage::{Op, Space};
+use tidegate_model::storage::{Op, RowSpace};
 
 use super::COPY_BYTES;
 
@@ -139,7 +139,7 @@ impl OpenBatch {
 
     fn cancel(&mut self, op_index: OpIndex, memory: usize) {
         if let Some(op) = self.op_mut(op_index) {
-            *op = Op::Put { space: Space::Broker, key: Box::default(), value: Box::default() };
+            *op = Op::Put { space: RowSpace::Broker, key: Box::default(), value: Box::default() };
             self.memory -= memory;
             self.fillers += 1;
         }
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     fn put(batch: &mut OpenBatch, key: u8) -> OpIndex {
-        batch.push(Op::Put { space: Space::Will, key: [key].into(), value: [0; 9].into() }, 10)
+        batch.push(Op::Put { space: RowSpace::Will, key: [key].into(), value: [0; 9].into() }, 10)
     }
 
     #[test]

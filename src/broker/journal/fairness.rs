@@ -10,7 +10,7 @@ use tidegate_model::{Mono, SessionKey};
 
 /// Detects a flood of `relaxed` messages that would delay a publisher who waits for the disk.
 #[derive(Debug, Default)]
-pub(super) struct Fairness {
+pub(super) struct FloodThrottle {
     /// The last session that has waited for the disk, and until when floods of `relaxed` messages from other
     /// sessions are slowed for its sake.
     protected: Option<(SessionKey, Mono)>,
@@ -21,7 +21,7 @@ pub(super) struct Fairness {
     until: Mono,
 }
 
-impl Fairness {
+impl FloodThrottle {
     /// Restarts the count of bytes that detects a flood, because the counted messages go to the store.
     pub(super) fn submit(&mut self) {
         self.bytes = 0;

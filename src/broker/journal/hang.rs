@@ -45,7 +45,7 @@ struct Check {
 
 /// A change that the log tells, with the time that the commit has waited.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Hang {
+pub enum HangChange {
     /// The commit has become overdue.
     Began(Duration),
     /// The disk has responded.
@@ -54,7 +54,7 @@ pub enum Hang {
 
 impl Journal {
     /// Counts one [`DISK_CHECK_INTERVAL`]. `linger` is `store.linger`.
-    pub(crate) fn check_hang(&mut self, linger: Duration, is_disk_full: bool) -> Option<Hang> {
+    pub(crate) fn check_hang(&mut self, linger: Duration, is_disk_full: bool) -> Option<HangChange> {
         let batch = BatchId(self.durable.0 + 1);
         let is_urgent = batch <= self.urgent_through;
         let pending = (batch < self.open).then_some(PendingCommit { batch, is_urgent });
@@ -67,12 +67,12 @@ impl Journal {
 }
 
 impl HangWatch {
-    fn check(&mut self, check: Check) -> Option<Hang> {
+    fn check(&mut self, check: Check) -> Option<HangChange> {
         let before = self.hangs_for();
         let batch = check.pending.map(|pending| pending.batch);
         if batch != self.batch {
             *self = Self { batch, ..Self::default() };
-            return before.map(Hang::Ended);
+            return before.map(HangChange::Ended);
         }
         let pending = check.pending?;
         if before.is_some() {
@@ -86,7 +86,7 @@ impl HangWatch {
         } else {
             self.waited += DISK_CHECK_INTERVAL;
         }
-        self.hangs_for().map(Hang::Began)
+        self.hangs_for().map(HangChange::Began)
     }
 
     /// For how long the disk has not responded, if that counts as a hang.
@@ -106,7 +106,7 @@ mod tests {
     }
 
     /// Repeats a check, and returns each change with its second.
-    fn repeat(watch: &mut HangWatch, check: Check, seconds: u64) -> Vec<(u64, Hang)> {
+    fn repeat(watch: &mut HangWatch, check: Check, seconds: u64) -> Vec<(u64, HangChange)> {
         (0..seconds).filter_map(|second| Some((second, watch.check(check)?))).collect()
     }
 
@@ -114,9 +114,9 @@ mod tests {
     fn each_hang_is_told_once_after_30_seconds_and_ends_with_the_receipt() {
         let mut watch = HangWatch::default();
         for batch in 1..=2 {
-            assert_eq!(repeat(&mut watch, owing(batch, true), 101), [(30, Hang::Began(HANGS_AFTER))]);
+            assert_eq!(repeat(&mut watch, owing(batch, true), 101), [(30, HangChange::Began(HANGS_AFTER))]);
             assert_eq!(watch.hangs_for(), Some(Duration::from_secs(100)));
-            assert_eq!(repeat(&mut watch, IDLE, 100), [(0, Hang::Ended(Duration::from_secs(100)))]);
+            assert_eq!(repeat(&mut watch, IDLE, 100), [(0, HangChange::Ended(Duration::from_secs(100)))]);
             assert_eq!(watch.hangs_for(), None);
         }
     }
@@ -134,7 +134,7 @@ mod tests {
         let mut watch = HangWatch::default();
         assert_eq!(repeat(&mut watch, owing(1, false), 50), []);
         assert_eq!(repeat(&mut watch, owing(1, true), 29), []);
-        assert_eq!(repeat(&mut watch, owing(2, false), 100), [(90, Hang::Began(HANGS_AFTER))]);
+        assert_eq!(repeat(&mut watch, owing(2, false), 100), [(90, HangChange::Began(HANGS_AFTER))]);
     }
 
     #[test]
@@ -142,7 +142,7 @@ mod tests {
         let mut watch = HangWatch::default();
         let full = Check { is_disk_full: true, ..owing(1, true) };
         assert_eq!(repeat(&mut watch, full, 100), []);
-        assert_eq!(repeat(&mut watch, owing(1, true), 30), [(29, Hang::Began(HANGS_AFTER))]);
+        assert_eq!(repeat(&mut watch, owing(1, true), 30), [(29, HangChange::Began(HANGS_AFTER))]);
         assert_eq!(repeat(&mut watch, full, 100), []);
         assert!(watch.hangs_for().is_some());
     }

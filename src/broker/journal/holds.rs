@@ -27,7 +27,7 @@ use super::batch::{OpIndex, OpenBatch};
 const SETTLEMENT_MILLIS_MAX: u64 = 60_000;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Deadline {
+pub(super) struct WriteDeadline {
     /// When the batch must go to the store at the latest.
     pub(super) write_by: Mono,
     /// The message that the deadline is for. The deadline lapses if consumers settle it before it is written.
@@ -37,7 +37,7 @@ pub(super) struct Deadline {
     pub(super) durable_by: Option<Mono>,
 }
 
-impl Deadline {
+impl WriteDeadline {
     fn has_ended(&self, batch: &OpenBatch) -> bool {
         self.op_index.is_some_and(|op_index| batch.is_cancelled(op_index))
     }
@@ -48,7 +48,7 @@ impl Deadline {
 pub(super) struct BatchHolds {
     /// The times by which messages must be written, the earliest first. That of a message which needs no
     /// write any more is removed when it reaches the front.
-    deadlines: VecDeque<Deadline>,
+    deadlines: VecDeque<WriteDeadline>,
     /// When the batch must be written for the rows that nobody waits for, and that are delayed so that only
     /// their latest value is written.
     deferred_until: Option<Mono>,
@@ -83,13 +83,13 @@ impl BatchHolds {
 
     /// Sets the time by which an operation that has just joined the batch must be written.
     #[inline]
-    pub(super) fn add(&mut self, deadline: Deadline) {
+    pub(super) fn add(&mut self, deadline: WriteDeadline) {
         self.unheld = self.unheld.saturating_sub(1);
         self.insert(deadline);
     }
 
     #[inline]
-    fn insert(&mut self, deadline: Deadline) {
+    fn insert(&mut self, deadline: WriteDeadline) {
         if self.deadlines.back().is_none_or(|last| last.write_by <= deadline.write_by) {
             return self.deadlines.push_back(deadline);
         }
@@ -107,7 +107,7 @@ impl BatchHolds {
     pub(super) fn defer_relaxed(&mut self, write_by: Mono) {
         if self.relaxed_rows_by.is_none_or(|known| write_by < known) {
             self.relaxed_rows_by = Some(write_by);
-            self.insert(Deadline { write_by, op_index: None, durable_by: None });
+            self.insert(WriteDeadline { write_by, op_index: None, durable_by: None });
         }
     }
 

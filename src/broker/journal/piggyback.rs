@@ -3,7 +3,7 @@
 //!
 //! Bound: [`PIGGYBACK_ROWS_MAX`] rows; the newest value of each.
 
-use tidegate_model::storage::{Op, Space};
+use tidegate_model::storage::{Op, RowSpace};
 
 use super::Journal;
 
@@ -14,7 +14,7 @@ const PIGGYBACK_ROWS_MAX: usize = 64;
 impl Journal {
     /// Stores a row with the next disk write that somebody waits for, and causes no write itself. The row is
     /// lost if neither such a write nor a clean stop follows.
-    pub(crate) fn put_with_next(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
+    pub(crate) fn put_with_next(&mut self, space: RowSpace, key: Box<[u8]>, value: Box<[u8]>) {
         let is_same = |op: &Op| matches!(op, Op::Put { space: other, key: known, .. } if *other == space && *known == key);
         self.piggyback_rows.retain(|op| !is_same(op));
         if self.piggyback_rows.len() >= PIGGYBACK_ROWS_MAX {
@@ -51,9 +51,9 @@ mod tests {
     #[test]
     fn a_preamble_waits_for_the_next_batch_of_any_kind_and_comes_first() {
         let mut journal = Journal::new(0, u64::MAX);
-        journal.set_preamble(vec![Op::Delete { space: Space::Broker, key: [7].into() }]);
+        journal.set_preamble(vec![Op::Delete { space: RowSpace::Broker, key: [7].into() }]);
         assert!(journal.take_batch(Now::default()).is_none());
-        journal.put(Space::Broker, [1].into(), [0].into());
+        journal.put(RowSpace::Broker, [1].into(), [0].into());
         assert!(matches!(
             journal.take_batch(Now::default()).unwrap().ops[..],
             [Op::Delete { .. }, Op::Put { .. }]
@@ -65,12 +65,12 @@ mod tests {
     fn a_row_that_is_worth_no_write_goes_with_the_next_one() {
         let mut journal = Journal::new(0, u64::MAX);
         for value in [1, 2] {
-            journal.put_with_next(Space::Broker, [7].into(), [value].into());
+            journal.put_with_next(RowSpace::Broker, [7].into(), [value].into());
         }
         assert!(journal.take_batch(Now::default()).is_none() && journal.memory() == 0);
-        journal.put(Space::Broker, [1].into(), [0].into());
+        journal.put(RowSpace::Broker, [1].into(), [0].into());
         assert_eq!(journal.take_batch(Now::default()).unwrap().ops.len(), 1, "nobody waits for this one");
-        journal.put(Space::Broker, [1].into(), [1].into());
+        journal.put(RowSpace::Broker, [1].into(), [1].into());
         journal.make_urgent();
         let batch = journal.take_batch(Now::default()).unwrap();
         let values = batch.ops.iter().map(|op| match op {
@@ -80,7 +80,7 @@ mod tests {
         assert_eq!(values.collect::<Vec<_>>(), [1, 2]);
         assert!(journal.piggyback_rows.is_empty(), "it goes once");
         for key in 0..100 {
-            journal.put_with_next(Space::Broker, [key].into(), [0].into());
+            journal.put_with_next(RowSpace::Broker, [key].into(), [0].into());
         }
         assert_eq!(journal.piggyback_rows.len(), PIGGYBACK_ROWS_MAX);
     }

@@ -9,19 +9,19 @@
 
 use tidegate_model::Mono;
 use tidegate_model::limits::RETAINED_DEFER_MILLIS;
-use tidegate_model::storage::{Op, Space};
+use tidegate_model::storage::{Op, RowSpace};
 
 use super::{Journal, OpIndex, write_time};
 
 impl Journal {
     /// Writes a row with the open batch.
-    pub(crate) fn put(&mut self, space: Space, key: Box<[u8]>, value: Box<[u8]>) {
+    pub(crate) fn put(&mut self, space: RowSpace, key: Box<[u8]>, value: Box<[u8]>) {
         let memory = key.len() + value.len();
         self.add(Op::Put { space, key, value }, memory);
     }
 
     /// Deletes a row with the open batch.
-    pub(crate) fn delete(&mut self, space: Space, key: Box<[u8]>) {
+    pub(crate) fn delete(&mut self, space: RowSpace, key: Box<[u8]>) {
         let memory = key.len();
         self.add(Op::Delete { space, key }, memory);
     }
@@ -45,7 +45,7 @@ impl Journal {
 
     /// Writes a row, or deletes it if `value` is `None`. After [`defer_rows`](Self::defer_rows), this
     /// replaces an unwritten change of the same row, so that only the latest is written.
-    pub(crate) fn put_latest(&mut self, space: Space, key: Box<[u8]>, value: Option<Box<[u8]>>) {
+    pub(crate) fn put_latest(&mut self, space: RowSpace, key: Box<[u8]>, value: Option<Box<[u8]>>) {
         let name = self.holds.is_deferring().then(|| (space, key.clone()));
         let memory = key.len() + value.as_ref().map_or(0, |value| value.len());
         let op = match value {

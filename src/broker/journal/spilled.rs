@@ -17,14 +17,14 @@ const SPILLED_BYTES_MAX: u64 = 1 << 20;
 
 /// Counts the messages that go to disk only for lack of memory, and are acknowledged but not yet written.
 #[derive(Debug, Default)]
-pub(super) struct Spilled {
+pub(super) struct SpilledBytes {
     /// For each batch that is not durable yet, the bytes of its messages that go to disk only for lack of
     /// memory.
     batches: VecDeque<(BatchId, u64)>,
     bytes: u64,
 }
 
-impl Spilled {
+impl SpilledBytes {
     /// Counts `bytes` for `batch`. Returns `false`, and counts nothing, if that would exceed the limit.
     fn take(&mut self, batch: BatchId, bytes: u64) -> bool {
         if self.bytes + bytes > SPILLED_BYTES_MAX {
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn as_much_is_taken_as_is_on_its_way() {
-        let mut spilled = Spilled::default();
+        let mut spilled = SpilledBytes::default();
         let part = SPILLED_BYTES_MAX / 4;
         assert!((1..=4).all(|batch| spilled.take(BatchId(batch / 2), part)));
         assert!(!spilled.take(BatchId(3), 1));

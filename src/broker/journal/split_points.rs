@@ -5,7 +5,7 @@
 //!
 //! Invariant: no row or settlement before a split point changes by what happens behind it.
 
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 
 use super::batch::OpenBatch;
 use super::{Journal, OpIndex};
@@ -54,7 +54,7 @@ impl Journal {
     }
 
     /// Deletes a row that nothing refers to. A crash may leave it, and the next start deletes it.
-    pub(crate) fn delete_leftover(&mut self, space: Space, key: Box<[u8]>) {
+    pub(crate) fn delete_leftover(&mut self, space: RowSpace, key: Box<[u8]>) {
         self.split_point();
         self.delete(space, key);
     }
@@ -77,18 +77,18 @@ mod tests {
     use tidegate_model::{Now, QueueId};
 
     use super::*;
-    use crate::journal::Marks;
+    use crate::journal::BatchMarks;
 
     fn large() -> Journal {
         let mut journal = Journal::new(0, u64::MAX);
-        journal.put(Space::Will, [1].into(), vec![0; PART_BYTES_MIN as usize].into());
+        journal.put(RowSpace::Will, [1].into(), vec![0; PART_BYTES_MIN as usize].into());
         journal
     }
 
     #[test]
     fn what_is_settled_behind_a_split_point_stays_behind_it() {
         let mut journal = large();
-        let mut marks = Marks::default();
+        let mut marks = BatchMarks::default();
         for seq in 1..=3 {
             journal.settle(&mut marks, QueueId(1), seq, 10);
             journal.split_point();

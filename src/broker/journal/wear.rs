@@ -7,7 +7,7 @@
 //! Bound: [`GROUPS_MAX`] groups. A new one takes over the count of the smallest (the Space-Saving algorithm),
 //! so a share is overstated by at most one part in so many.
 
-use tidegate_model::storage::{Batch, Op, Space};
+use tidegate_model::storage::{Batch, Op, RowSpace};
 use tidegate_model::{Mono, SharedSort};
 
 use super::Journal;
@@ -40,12 +40,12 @@ impl Group {
 
 /// An estimate of the bytes that each group of topics writes to the disk.
 #[derive(Debug, Default)]
-pub(super) struct Wear {
+pub(super) struct WearByTopic {
     groups: Vec<Group>,
     halved: Mono,
 }
 
-impl Wear {
+impl WearByTopic {
     /// Charges a batch that goes to the store to the topic of one of its messages.
     pub(super) fn sample(&mut self, batch: &Batch, now: Mono) {
         // Pick the sample by a multiplicative hash of the batch ID, so that it does not follow a publisher's rhythm.
@@ -101,7 +101,7 @@ impl Wear {
 fn topic_and_size(op: &Op) -> Option<(&str, u64)> {
     match op {
         Op::Enqueue { message, .. } => Some((message.topic(), message.size().into())),
-        Op::Put { space: Space::Retained, key, value } => {
+        Op::Put { space: RowSpace::Retained, key, value } => {
             Some((str::from_utf8(key).ok()?, value.len() as u64))
         }
         _ => None,
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn heavy_topics_are_named_by_their_common_levels_among_any_number_of_light_ones() {
-        let mut wear = Wear::default();
+        let mut wear = WearByTopic::default();
         for number in 0..1000 {
             wear.count(&format!("plant/hall/{number}/power"), 60);
             wear.count("camera/door", 30);

@@ -34,7 +34,7 @@ const SUBSCRIPTION_ID_MAX: u32 = 268_435_455;
 
 /// A persistent session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Session {
+pub(crate) struct MosquittoSession {
     pub client: Box<str>,
     pub user: Option<Box<str>>,
     /// The port of the listener that the client has used, or 0 if it is unknown.
@@ -46,7 +46,7 @@ pub(crate) struct Session {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Subscription {
+pub(crate) struct MosquittoSubscription {
     pub client: Box<str>,
     pub filter: SubscribeFilter,
     pub id: Option<u32>,
@@ -54,18 +54,18 @@ pub(crate) struct Subscription {
 
 /// A message in the queue of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Delivery {
+pub(crate) struct MosquittoDelivery {
     pub client: Box<str>,
     pub packet_id: u16,
     pub qos: Qos,
     pub retain: bool,
     pub subscription_id: Option<u32>,
-    pub stage: Stage,
+    pub stage: DeliveryStage,
 }
 
-/// How far a [`Delivery`] had come.
+/// How far a [`MosquittoDelivery`] had come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum DeliveryStage {
     Queued,
     /// The message was sent, so the client may have it.
     Sent,
@@ -103,24 +103,31 @@ pub(super) fn message(mut input: &[u8]) -> Option<Message> {
     Some(Message::new(topic, payload, head))
 }
 
-pub(super) fn delivery(mut input: &[u8]) -> Option<Delivery> {
+pub(super) fn delivery(mut input: &[u8]) -> Option<MosquittoDelivery> {
     let input = &mut input;
     take::<8>(input)?;
     let [packet_id, client_len] = shorts(input)?;
     let [qos_bits, state, flags, outgoing] = take(input)?;
     let stage = match (outgoing, state) {
-        (0, 1..=11) => Stage::Unreleased,
-        (1, 1..=5) => Stage::Sent,
-        (1, 6 | 9) => Stage::Received,
-        (1, 11) => Stage::Queued,
+        (0, 1..=11) => DeliveryStage::Unreleased,
+        (1, 1..=5) => DeliveryStage::Sent,
+        (1, 6 | 9) => DeliveryStage::Received,
+        (1, 11) => DeliveryStage::Queued,
         _ => return None,
     };
     let client = name(input, client_len)?.into();
     let subscription_id = properties(input)?.1;
-    Some(Delivery { client, packet_id, qos: qos(qos_bits)?, retain: flags >> 4 != 0, subscription_id, stage })
+    Some(MosquittoDelivery {
+        client,
+        packet_id,
+        qos: qos(qos_bits)?,
+        retain: flags >> 4 != 0,
+        subscription_id,
+        stage,
+    })
 }
 
-pub(super) fn subscription(mut input: &[u8]) -> Option<Subscription> {
+pub(super) fn subscription(mut input: &[u8]) -> Option<MosquittoSubscription> {
     let input = &mut input;
     let id = u32::from_be_bytes(take(input)?);
     let [client_len, filter_len] = shorts(input)?;
@@ -135,10 +142,10 @@ pub(super) fn subscription(mut input: &[u8]) -> Option<Subscription> {
     let client = name(input, client_len)?.into();
     let filter = SubscribeFilter { filter: name(input, filter_len)?.into(), options };
     let is_valid = input.is_empty() && id <= SUBSCRIPTION_ID_MAX;
-    is_valid.then_some(Subscription { client, filter, id: (id > 0).then_some(id) })
+    is_valid.then_some(MosquittoSubscription { client, filter, id: (id > 0).then_some(id) })
 }
 
-pub(super) fn session(mut input: &[u8]) -> Option<Session> {
+pub(super) fn session(mut input: &[u8]) -> Option<MosquittoSession> {
     let input = &mut input;
     let ends = date(input)?;
     let interval = u32::from_be_bytes(take(input)?);
@@ -151,7 +158,7 @@ pub(super) fn session(mut input: &[u8]) -> Option<Session> {
     input.split_off(..padding)?;
     let client = name(input, client_len)?.into();
     let user = if user_len == 0 { None } else { Some(name(input, user_len)?.into()) };
-    Some(Session { client, user, port, interval, ends })
+    Some(MosquittoSession { client, user, port, interval, ends })
 }
 
 /// The rest of a chunk: the properties of a message, and a subscription identifier.

@@ -2,13 +2,13 @@
 
 use tidegate_model::{BrokerConfig, Mono, Timeline, Wall};
 
-use super::{Plan, Progress, Source, Takeover};
+use super::{DatabaseFile, Takeover, TakeoverPlan, TakeoverProgress};
 use crate::Broker;
 
 /// The head of a file of format 6.
 pub(crate) const HEAD: &[u8] = b"\x00\xb5\x00mosquitto db\0\0\0\0\0\0\0\x06";
 
-impl Source for &[u8] {
+impl DatabaseFile for &[u8] {
     fn size(&self) -> u64 {
         self.len() as u64
     }
@@ -27,7 +27,8 @@ pub fn take_anything(bytes: &[u8]) {
     let now = Timeline::anchored(Wall(1_700_000_000_000), Wall(0)).at(Mono(0));
     for file in [bytes, &[HEAD, bytes].concat()] {
         let mut broker = Broker::new(BrokerConfig::default(), 1);
-        let Ok(mut takeover) = Takeover::new(file, Plan::default(), Progress::default(), broker.limits())
+        let Ok(mut takeover) =
+            Takeover::new(file, TakeoverPlan::default(), TakeoverProgress::default(), broker.limits())
         else {
             continue;
         };

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use tidegate_model::Message;
 
-use super::chunk::{self, Delivery, Session, Stage, Subscription};
-use super::report::LeftOut;
+use super::chunk::{self, DeliveryStage, MosquittoDelivery, MosquittoSession, MosquittoSubscription};
+use super::report::LeftOutReason;
 
 const MAGIC: &[u8; 15] = b"\x00\xb5\x00mosquitto db";
 const FORMAT: u32 = 6;
@@ -23,7 +23,7 @@ const CHUNK_BYTES_MAX: u32 = 256 << 10;
 const MESSAGES_MAX: usize = 1 << 24;
 
 /// The bytes of a file.
-pub trait Source {
+pub trait DatabaseFile {
     /// The file's length in bytes.
     fn size(&self) -> u64;
 
@@ -52,16 +52,16 @@ pub enum ReadError {
 }
 
 /// A message that a record names. Its `expires` is a date.
-pub(crate) type ReferencedMessage = Result<Message, LeftOut>;
+pub(crate) type ReferencedMessage = Result<Message, LeftOutReason>;
 
 /// A decoded chunk, with the message that it refers to.
 #[derive(Debug)]
 pub(crate) enum Record {
     /// A chunk that only the reader needs for now.
-    Noted,
-    Session(Session),
-    Subscription(Subscription),
-    Delivery(Delivery, ReferencedMessage),
+    Internal,
+    Session(MosquittoSession),
+    Subscription(MosquittoSubscription),
+    Delivery(MosquittoDelivery, ReferencedMessage),
     Retained(ReferencedMessage),
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct Reader<S> {
     is_autosave: bool,
 }
 
-impl<S: Source> Reader<S> {
+impl<S: DatabaseFile> Reader<S> {
     /// Checks the head of the file. Messages above `message_bytes_max` are left out.
     pub(crate) fn open(source: S, message_bytes_max: u32) -> Result<Self, ReadError> {
         let mut head = [0; FILE_HEAD_BYTES];
@@ -171,19 +171,21 @@ impl<S: Source> Reader<S> {
         Ok(match kind {
             chunk::START => chunk::start(&bytes).map(|at_shutdown| {
                 self.is_autosave = !at_shutdown;
-                Record::Noted
+                Record::Internal
             }),
             chunk::MESSAGE if is_read && chunk::message(&bytes).is_none() => None,
             chunk::MESSAGE => chunk::number(&bytes).map(|number| {
                 if self.messages.len() < MESSAGES_MAX {
                     self.messages.insert(number, extent);
                 }
-                Record::Noted
+                Record::Internal
             }),
             chunk::DELIVERY => match chunk::delivery(&bytes) {
-                Some(Delivery { stage: Stage::Unreleased, .. }) if self.unreleased.len() < MESSAGES_MAX => {
+                Some(MosquittoDelivery { stage: DeliveryStage::Unreleased, .. })
+                    if self.unreleased.len() < MESSAGES_MAX =>
+                {
                     self.unreleased.push_back(extent);
-                    Some(Record::Noted)
+                    Some(Record::Internal)
                 }
                 Some(delivery) => Some(Record::Delivery(delivery, self.named(&bytes)?)),
                 None => None,
@@ -198,13 +200,13 @@ impl<S: Source> Reader<S> {
     /// The message with whose number a chunk begins.
     fn named(&self, bytes: &[u8]) -> Result<ReferencedMessage, ReadError> {
         let message = match chunk::number(bytes).and_then(|number| self.messages.get(&number)) {
-            Some(extent) if !self.may_read(*extent) => return Ok(Err(LeftOut::TooLarge)),
+            Some(extent) if !self.may_read(*extent) => return Ok(Err(LeftOutReason::TooLarge)),
             Some(extent) => chunk::message(&self.bytes(*extent)?),
             None => None,
         };
         Ok(match message {
-            Some(message) if message.size() > self.message_bytes_max => Err(LeftOut::TooLarge),
-            message => message.ok_or(LeftOut::Missing),
+            Some(message) if message.size() > self.message_bytes_max => Err(LeftOutReason::TooLarge),
+            message => message.ok_or(LeftOutReason::Missing),
         })
     }
 

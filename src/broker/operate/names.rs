@@ -13,21 +13,21 @@
 //! A bare name never means a session: a script that purges a queue which does not exist yet must not hit a
 //! client of that name.
 
-use tidegate_model::link::queue_names::BridgeQueues;
+use tidegate_model::bridge::queue_names::BridgeQueueSelector;
 use tidegate_model::status::QueueKind;
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{GroupKey, Priority, QueueKey, SessionKey, SharedSort};
 
 use super::OperateError;
 use crate::dispatch::Dispatcher;
-use crate::queue::Load;
+use crate::queue::PageLoadState;
 use crate::queue::group::table::Groups;
 use crate::queue::table::Queues;
 use crate::session::queues::SessionQueues;
 
 /// The queues that an operator works on, in the order in which a bridge sends them.
 #[derive(Debug)]
-pub(super) struct Selection {
+pub(super) struct ResolvedQueues {
     pub(super) kind: QueueKind,
     /// The queues, each with a number that is stable across calls. A bridge's stored queue is followed by its
     /// memory queue.
@@ -37,7 +37,7 @@ pub(super) struct Selection {
     pub(super) only_unmatched: bool,
 }
 
-impl Selection {
+impl ResolvedQueues {
     /// Resolves a queue name in an operator's command.
     pub(super) fn of(name: &str, tables: SessionQueues<'_>) -> Result<Self, OperateError> {
         if let Some(group) = named_queue(name, tables.groups) {
@@ -55,11 +55,11 @@ impl Selection {
     }
 
     fn of_session(client_id: &str, tables: SessionQueues<'_>) -> Result<Self, OperateError> {
-        let is_bridge = tables.sessions.of_link(client_id).is_some();
+        let is_bridge = tables.sessions.of_bridge(client_id).is_some();
         let key =
             tables.sessions.of_client(client_id).filter(|_| !is_bridge).ok_or(OperateError::NoSuchQueue)?;
         // Reject a non-persistent session: it keeps no copy of what is in flight, and can be read only in order.
-        if !tables.own(key).is_lasting() {
+        if !tables.own(key).is_persistent() {
             return Err(OperateError::NotPersistent);
         }
         Ok(Self::local(QueueKind::Session, (0..).zip(tables.session(key).queues(tables.groups)).collect()))
@@ -75,7 +75,7 @@ impl Selection {
 
     fn of_bridge(name: &str, tables: SessionQueues<'_>) -> Result<Self, OperateError> {
         let SessionQueues { sessions: all, groups, .. } = tables;
-        let bridge = BridgeQueues::parse(name).ok_or(OperateError::NoSuchQueue)?;
+        let bridge = BridgeQueueSelector::parse(name).ok_or(OperateError::NoSuchQueue)?;
         let mut found: Vec<_> =
             all.by_client().iter().filter(|(client_id, _)| bridge.contains(client_id)).collect();
         if found.is_empty() {
@@ -120,7 +120,7 @@ pub(super) fn named_queue(name: &str, groups: &Groups) -> Option<GroupKey> {
 }
 
 /// Fails if `name` stands for the queue of a session or a shared subscription, whether that exists or not.
-pub(super) fn refuse_subscribers(name: &str, groups: &Groups) -> Result<(), OperateError> {
+pub(super) fn reject_subscriber_queue(name: &str, groups: &Groups) -> Result<(), OperateError> {
     if QueueKind::parse(name).0.is_of_subscribers() && named_queue(name, groups).is_none() {
         return Err(OperateError::OfSubscribers);
     }
@@ -129,6 +129,6 @@ pub(super) fn refuse_subscribers(name: &str, groups: &Groups) -> Result<(), Oper
 
 /// Fails if the queue's next messages are in an unavailable backlog file.
 pub(super) fn check_readable(key: QueueKey, queues: &Queues) -> Result<(), OperateError> {
-    let is_unavailable = queues[key].load() == Load::Unavailable && queues[key].cache_len() == 0;
+    let is_unavailable = queues[key].load() == PageLoadState::Unavailable && queues[key].cache_len() == 0;
     if is_unavailable { Err(OperateError::Unavailable) } else { Ok(()) }
 }

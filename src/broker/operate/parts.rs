@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidegate_model::message::probe::Probe;
+use tidegate_model::message::skip_condition::SkipCondition;
 use tidegate_model::{Mono, Now, Page, PageRequest, QueueId, QueueKey, Seq, SharedSort};
 
-use super::{Condition, OPERATE_BYTES_MAX};
+use super::{OPERATE_BYTES_MAX, SearchCondition};
 use crate::dispatch::Dispatcher;
-use crate::queue::cache::Entry;
-use crate::queue::{Owner, Queue, QueueRef};
+use crate::queue::cache::QueueEntry;
+use crate::queue::{Queue, QueueOwner, QueueRef};
 
 /// The most messages of one part.
 const PART_MESSAGES_MAX: u32 = 512;
@@ -22,8 +22,8 @@ const FORGOTTEN_MILLIS: u64 = 2000;
 
 /// Unsettled messages of a queue, in order.
 #[derive(Debug)]
-pub(crate) struct Part {
-    pub(crate) entries: Vec<Entry>,
+pub(crate) struct QueuePart {
+    pub(crate) entries: Vec<QueueEntry>,
     /// Where the next part begins.
     pub(crate) next: Seq,
     /// Whether messages are missing because their backlog file is unavailable.
@@ -38,7 +38,7 @@ struct PendingPage {
     from: Seq,
     /// The queue's tail when the page was asked for.
     tail: Seq,
-    probe: Option<Arc<Probe>>,
+    skip_condition: Option<Arc<SkipCondition>>,
     asked: Mono,
     page: Option<Page>,
 }
@@ -67,14 +67,15 @@ impl PageReader {
         dispatcher: &mut Dispatcher,
         key: QueueKey,
         range: Range<Seq>,
-        condition: &Condition,
+        condition: &SearchCondition,
         now: Now,
-    ) -> Option<Part> {
+    ) -> Option<QueuePart> {
         let queue = dispatcher.queues.reference(key);
-        let probe = probe_of_condition(dispatcher, condition).map(Arc::new);
+        let skip_condition = skip_condition_of(dispatcher, condition).map(Arc::new);
         if let Some(pending) = &mut self.pending {
-            let is_same_request =
-                pending.queue == queue && pending.from == range.start && pending.probe == probe;
+            let is_same_request = pending.queue == queue
+                && pending.from == range.start
+                && pending.skip_condition == skip_condition;
             let page = if is_same_request { pending.page.take() } else { None };
             if page.is_none() && now.mono.millis_since(pending.asked) < FORGOTTEN_MILLIS {
                 return None;
@@ -90,7 +91,7 @@ impl PageReader {
                 return Some(part_of(page, &gone, range.end.min(tail)));
             }
         }
-        self.request_page(dispatcher, queue, range.start, probe, now);
+        self.request_page(dispatcher, queue, range.start, skip_condition, now);
         None
     }
 
@@ -99,13 +100,13 @@ impl PageReader {
         dispatcher: &mut Dispatcher,
         queue: QueueRef,
         from: Seq,
-        probe: Option<Arc<Probe>>,
+        skip_condition: Option<Arc<SkipCondition>>,
         now: Now,
     ) {
-        if let Owner::Group(group) = dispatcher.queues[queue.key].owner()
-            && let Some(probe) = &probe
+        if let QueueOwner::Group(group) = dispatcher.queues[queue.key].owner()
+            && let Some(skip_condition) = &skip_condition
         {
-            dispatcher.groups[group].index_headers(probe, &mut dispatcher.journal);
+            dispatcher.groups[group].index_headers(skip_condition, &mut dispatcher.journal);
         }
         let Some(id) = dispatcher.queues[queue.key].id() else { return };
         dispatcher.queues[queue.key].begin_read();
@@ -114,44 +115,45 @@ impl PageReader {
             from,
             bytes_max: OPERATE_BYTES_MAX as u32,
             messages_max: PART_MESSAGES_MAX,
-            probe: probe.clone(),
+            skip_condition: skip_condition.clone(),
             is_browse: true,
         });
         let tail = dispatcher.queues[queue.key].tail();
-        self.pending = Some(PendingPage { queue, id, from, tail, probe, asked: now.mono, page: None });
+        self.pending =
+            Some(PendingPage { queue, id, from, tail, skip_condition, asked: now.mono, page: None });
     }
 }
 
 /// The first part of `range` of a queue in memory, with what is in flight.
-pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<Seq>) -> Part {
+pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<Seq>) -> QueuePart {
     let first = dispatcher.next_queued(key, range.start);
     let queued = std::iter::successors(first, |last| dispatcher.next_queued(key, last.seq + 1));
-    let mut entries: Vec<Entry> = queued.take(PART_MESSAGES_MAX as usize).collect();
+    let mut entries: Vec<QueueEntry> = queued.take(PART_MESSAGES_MAX as usize).collect();
     let next = entries.last().map_or(range.end, |last| range.end.min(last.seq + 1));
 
     // Search all sessions for deliveries in flight: one that has left a shared subscription may still have some.
     let queue = dispatcher.queues.reference(key);
-    let slots = dispatcher.sessions.iter().flat_map(|(_, session)| session.inflight().iter());
+    let slots = dispatcher.sessions.iter().flat_map(|(_, session)| session.in_flight().iter());
     let in_flight = slots.filter(|slot| slot.queue == queue);
     entries.extend(in_flight.filter_map(|slot| Some(slot.redelivery_copy.clone()?.into_entry(slot.seq))));
 
     entries.retain(|entry| (range.start..next).contains(&entry.seq));
     entries.shared_sort_by_key(|entry| entry.seq);
-    Part { entries, next, is_unavailable: false }
+    QueuePart { entries, next, is_unavailable: false }
 }
 
 /// The part of `condition` that the store can use to skip messages.
-fn probe_of_condition(dispatcher: &Dispatcher, condition: &Condition) -> Option<Probe> {
-    condition.probe().filter(|probe| probe.holds_with(&dispatcher.calendar))
+fn skip_condition_of(dispatcher: &Dispatcher, condition: &SearchCondition) -> Option<SkipCondition> {
+    condition.skip_condition().filter(|skip_condition| skip_condition.is_valid_with(&dispatcher.calendar))
 }
 
 /// What a page holds below `end`, without what is `gone` since it was asked for.
-fn part_of(page: Page, gone: &BTreeSet<Seq>, end: Seq) -> Part {
+fn part_of(page: Page, gone: &BTreeSet<Seq>, end: Seq) -> QueuePart {
     // Treat an empty page that does not advance as the end: later messages were settled before being written.
     let is_past_all = page.entries.is_empty() && page.next <= page.from && !page.is_unavailable;
     let next = if is_past_all { end } else { page.next.min(end) }.max(page.from + 1);
     let entries = page.entries.into_iter().filter(|entry| entry.seq < end && !gone.contains(&entry.seq));
     let entries =
-        entries.map(|entry| Entry { seq: entry.seq, message: entry.message, options: entry.options });
-    Part { entries: entries.collect(), next, is_unavailable: page.is_unavailable }
+        entries.map(|entry| QueueEntry { seq: entry.seq, message: entry.message, options: entry.options });
+    QueuePart { entries: entries.collect(), next, is_unavailable: page.is_unavailable }
 }

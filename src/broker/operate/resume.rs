@@ -6,8 +6,8 @@
 
 use tidegate_model::{Mono, Now, Seq};
 
-use super::names::Selection;
-use super::{Condition, OperateError, SearchAction, SearchRange};
+use super::names::ResolvedQueues;
+use super::{OperateError, SearchAction, SearchCondition, SearchRange};
 use crate::Broker;
 
 /// The most cursors that are kept.
@@ -19,7 +19,7 @@ const BEHIND_ALL: Seq = Seq::MAX;
 
 /// How far a purge or a move has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct JobProgress {
     /// Messages that this step has moved or removed.
     pub done: u64,
     /// Messages that still wait, without those in flight; 0: the job is finished.
@@ -27,11 +27,11 @@ pub struct Progress {
 }
 
 /// The cursors of unfinished searches, the least recently used first.
-pub(super) type Cursors = Vec<Cursor>;
+pub(super) type SearchCursors = Vec<SearchCursor>;
 
 /// One search from the front of a queue to its end.
 #[derive(Debug, Default)]
-pub(super) struct Cursor {
+pub(super) struct SearchCursor {
     queue: String,
     /// The target of a move, as in [`SearchAction::Move`]. `None` for a purge.
     target: Option<Option<String>>,
@@ -52,11 +52,11 @@ impl Broker {
     pub fn resume_search(
         &mut self,
         name: &str,
-        condition: &Condition,
+        condition: &SearchCondition,
         action: SearchAction<'_>,
         count: usize,
         now: Now,
-    ) -> Result<Progress, OperateError> {
+    ) -> Result<JobProgress, OperateError> {
         let mut cursor = take_cursor(&mut self.operate.cursors, name, action, now.mono);
         let is_move = cursor.target.is_some();
         let range = SearchRange { from: cursor.from, end: cursor.end, count };
@@ -77,7 +77,7 @@ impl Broker {
             Err(error) => return Err(error),
         };
 
-        let selection = Selection::of(name, self.dispatcher.session_queues())?;
+        let selection = ResolvedQueues::of(name, self.dispatcher.session_queues())?;
         let mut left = selection.waiting(&self.dispatcher);
         match (next, &cursor.stay) {
             (None, Some((_, why))) if is_move && done == 0 => return Err(why.clone()),
@@ -98,11 +98,11 @@ impl Broker {
         } else if left == 0 && next.is_some() {
             self.operate.end_job(&mut self.dispatcher, &selection, now);
         }
-        Ok(Progress { done, left })
+        Ok(JobProgress { done, left })
     }
 }
 
-impl Cursor {
+impl SearchCursor {
     /// The cursor for the next request, after a step that would go on at `next`. `None`: the search has ended.
     fn advance(mut self, next: Option<Seq>, has_got_count: bool, now: Mono) -> Option<Self> {
         self.used = now;
@@ -123,7 +123,12 @@ impl Cursor {
 }
 
 /// Removes and returns the cursor of this job, or a new one. Leaves room for it among `cursors`.
-fn take_cursor(cursors: &mut Cursors, queue: &str, action: SearchAction<'_>, now: Mono) -> Cursor {
+fn take_cursor(
+    cursors: &mut SearchCursors,
+    queue: &str,
+    action: SearchAction<'_>,
+    now: Mono,
+) -> SearchCursor {
     let target = if let SearchAction::Move(to) = action { Some(to.map(str::to_owned)) } else { None };
     cursors.retain(|cursor| now.millis_since(cursor.used) < KEPT_MILLIS);
     if let Some(at) = cursors.iter().position(|cursor| cursor.queue == queue && cursor.target == target) {
@@ -132,5 +137,5 @@ fn take_cursor(cursors: &mut Cursors, queue: &str, action: SearchAction<'_>, now
     if cursors.len() == CURSORS_MAX {
         cursors.remove(0);
     }
-    Cursor { queue: queue.to_owned(), target, ..Cursor::default() }
+    SearchCursor { queue: queue.to_owned(), target, ..SearchCursor::default() }
 }

@@ -3,13 +3,14 @@
 use tidegate_model::api::Will;
 use tidegate_model::status::QueueFigures;
 use tidegate_model::status::{
-    Retained, Sessions, Status, StoreCapacity, StoreStatus, UnpackStatus, Work, causes,
+    RetainedTotals, SessionCounts, Status, StoreCapacity, StoreStatus, UnpackStatus, WorkQueueCounters,
+    causes,
 };
 use tidegate_model::{ConnId, Now, SessionExpiry, Wall};
 
 use crate::Broker;
-use crate::dispatch::classes::is_memory;
-use crate::dispatch::observe::stats::Stats;
+use crate::dispatch::classes::is_memory_group;
+use crate::dispatch::observe::stats::BrokerStats;
 use crate::session::Session;
 
 /// The current sizes of the broker's tables and queues.
@@ -73,7 +74,7 @@ pub struct SessionStatus<'a> {
     /// The number of subscriptions, with the STOMP consumers of named queues.
     pub subscriptions: usize,
     /// The number of deliveries in flight.
-    pub inflight: u16,
+    pub in_flight: u16,
     /// The number of QoS 2 messages that the client has sent and not released.
     pub inbound: usize,
     /// The number of QoS 0 messages that were dropped because the client was offline or too slow.
@@ -109,7 +110,7 @@ pub struct SessionBacklog {
 
 impl Broker {
     /// The broker's counters since the start.
-    pub fn stats(&self) -> &Stats {
+    pub fn stats(&self) -> &BrokerStats {
         &self.dispatcher.stats
     }
 
@@ -126,7 +127,7 @@ impl Broker {
                 .count(),
             subscriptions: self.dispatcher.subscriptions,
             subscription_memory: self.dispatcher.subscription_memory(),
-            groups: self.dispatcher.groups.iter().filter(|(_, group)| !is_memory(group)).count(),
+            groups: self.dispatcher.groups.iter().filter(|(_, group)| !is_memory_group(group)).count(),
             named_queues: self.dispatcher.groups.named_count() as usize,
             transactions_open: self.open_transactions(),
             transactions_prepared: self.transactions.prepared_count(),
@@ -157,7 +158,7 @@ impl Broker {
     pub fn status(&self, gauges: &Gauges, store: Option<StoreStatus>) -> Status {
         let stats = self.stats();
         Status {
-            sessions: Sessions {
+            sessions: SessionCounts {
                 connected: (gauges.sessions - gauges.sessions_offline) as u64,
                 disconnected: gauges.sessions_offline as u64,
                 connected_max: stats.connected_max,
@@ -165,7 +166,7 @@ impl Broker {
             },
             subscriptions: gauges.subscriptions as u64,
             shared_subscriptions: gauges.groups as u64,
-            work: Work {
+            work: WorkQueueCounters {
                 named_queues: gauges.named_queues as u64,
                 transactions_open: gauges.transactions_open as u64,
                 transactions_prepared: gauges.transactions_prepared as u64,
@@ -179,7 +180,7 @@ impl Broker {
                 dead_letters: stats.dead_letters,
                 returned: stats.returned,
             },
-            retained: Retained { messages: gauges.retained as u64, bytes: gauges.retained_bytes },
+            retained: RetainedTotals { messages: gauges.retained as u64, bytes: gauges.retained_bytes },
             store: store.map(|store| self.with_room(store)).unwrap_or_default(),
             upstreams: self.sharded_bridges().collect(),
             ..Status::default()
@@ -252,7 +253,7 @@ impl Broker {
         backlog.ends_with_session = backlog.own;
 
         let groups = tables.session(key).groups().iter().map(|group| &tables.groups[*group]);
-        for group in groups.filter(|group| !is_memory(group)) {
+        for group in groups.filter(|group| !is_memory_group(group)) {
             let messages = tables.queues[group.queue()].messages();
             if !group.is_named() {
                 backlog.shared += messages;
@@ -284,7 +285,7 @@ impl Broker {
             expiry: session.expiry(),
             disconnected: session.disconnected(),
             subscriptions: session.subscriptions().len() + session.consumer_count(),
-            inflight: session.inflight().count(),
+            in_flight: session.in_flight().count(),
             inbound: session.inbound().len(),
             dropped_qos0: session.dropped_qos0(),
             queued: queue.messages(),

@@ -124,7 +124,7 @@ impl SysTopics {
             };
             let message = Message::new(topic, payload.as_bytes(), head);
             for ask in &due {
-                answer_sys(dispatcher, ask, &message);
+                send_requested_value(dispatcher, ask, &message);
             }
             if to_everybody {
                 dispatcher.send_sys(&message, now);
@@ -141,10 +141,10 @@ impl SysTopics {
 fn request_is_due(dispatcher: &Dispatcher, ask: &SysRequest) -> bool {
     let Some(session) = dispatcher.sessions.get(ask.session) else { return true };
     // Wait until the session has no pending ack, so that the values do not overtake its SUBACK.
-    session.conn() != Some(ask.conn) || !session.has_waiting_answers()
+    session.conn() != Some(ask.conn) || !session.has_waiting_acks()
 }
 
-fn answer_sys(dispatcher: &mut Dispatcher, ask: &SysRequest, message: &Message) {
+fn send_requested_value(dispatcher: &mut Dispatcher, ask: &SysRequest, message: &Message) {
     let Some(session) = dispatcher.sessions.get(ask.session) else { return };
     let is_subscribed =
         session.conn() == Some(ask.conn) && session.subscriptions().contains_key(&*ask.filter);

@@ -62,8 +62,8 @@ impl Queue {
         if seq == 0 {
             return false;
         }
-        self.note_gone(seq);
-        let may_leave_out = self.is_lasting() && seq < self.stored_to + LEFT_OUT_MAX;
+        self.record_settled_during_read(seq);
+        let may_leave_out = self.is_persistent() && seq < self.stored_to + LEFT_OUT_MAX;
         if may_leave_out && journal.cancel(&mut self.marks, id, seq) {
             // Restart the run of unwritten messages at the tail if the store has no unsettled message of this queue.
             if self.messages == journal.unsubmitted(&self.marks) {
@@ -75,7 +75,7 @@ impl Queue {
         false
     }
 
-    fn note_gone(&mut self, seq: Seq) {
+    fn record_settled_during_read(&mut self, seq: Seq) {
         if let Some(gone) = &mut self.settled_during_read {
             gone.insert(seq);
             if gone.len() > GONE_MAX {
@@ -91,7 +91,7 @@ impl Queue {
         if seq == 0 {
             return;
         }
-        self.note_gone(seq);
+        self.record_settled_during_read(seq);
         self.stored_to = self.stored_to.max(seq + 1);
         journal.settle(&mut self.marks, id, seq, size);
     }
@@ -103,11 +103,11 @@ mod tests {
     use tidegate_model::{QueueId, QueueLimits, SessionKey};
 
     use super::*;
-    use crate::queue::Owner;
+    use crate::queue::QueueOwner;
 
     #[test]
     fn a_look_that_nobody_ends_is_forgotten_after_a_while() {
-        let owner = Owner::Session(SessionKey::at(0));
+        let owner = QueueOwner::Session(SessionKey::at(0));
         let mut queue = Queue::new(owner, 1, Some(QueueId(1)), QueueLimits::default());
         let mut journal = Journal::new(0, u64::MAX);
         let settled = |queue: &mut Queue, journal: &mut Journal, count: usize| {

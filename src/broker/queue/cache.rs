@@ -13,14 +13,14 @@ use tidegate_model::{DeliveryOptions, Message, Seq};
 
 /// One message of a queue, waiting to be handed out.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct QueueEntry {
     pub seq: Seq,
     pub message: Message,
     /// The QoS, RETAIN flag and subscription identifiers of the delivery.
     pub options: DeliveryOptions,
 }
 
-impl Entry {
+impl QueueEntry {
     /// The entry's memory without the message, in bytes.
     #[inline]
     pub(crate) fn own_memory(&self) -> usize {
@@ -32,12 +32,12 @@ impl Entry {
 /// once it is in a cache.
 #[inline]
 pub(crate) fn entry_memory(message: &Message) -> usize {
-    message.memory() + size_of::<Entry>()
+    message.memory() + size_of::<QueueEntry>()
 }
 
 /// What one more entry for `message` adds to the memory of all caches, in bytes.
 pub(crate) fn added_memory(message: &Message) -> usize {
-    size_of::<Entry>() + if message.is_in_cache() { 0 } else { message.memory() }
+    size_of::<QueueEntry>() + if message.is_in_cache() { 0 } else { message.memory() }
 }
 
 /// The memory budget that the caches of all queues share.
@@ -92,7 +92,7 @@ impl MemoryBudget {
     }
 
     /// Charges an entry that joins a cache. Returns the bytes that it keeps alive.
-    fn enter(&mut self, entry: &Entry, volatile: bool) -> usize {
+    fn enter(&mut self, entry: &QueueEntry, volatile: bool) -> usize {
         let own = entry.own_memory();
         let all = own + entry.message.memory();
         self.add(if entry.message.enter_cache(volatile) { all } else { own }, volatile);
@@ -100,7 +100,7 @@ impl MemoryBudget {
     }
 
     /// Releases an entry that leaves its cache. Returns the bytes that it has kept alive.
-    fn leave(&mut self, entry: &Entry, volatile: bool) -> usize {
+    fn leave(&mut self, entry: &QueueEntry, volatile: bool) -> usize {
         let own = entry.own_memory();
         let shared = entry.message.memory();
         self.sub(own, volatile);
@@ -228,7 +228,7 @@ impl MemoryBudget {
     /// Counts the entries of `cache` as volatile, since its queue is no longer stored. Their messages count
     /// as before until they leave.
     pub(super) fn become_volatile(&mut self, cache: &Cache) {
-        self.volatile += cache.iter().map(Entry::own_memory).sum::<usize>();
+        self.volatile += cache.iter().map(QueueEntry::own_memory).sum::<usize>();
     }
 
     /// Counts the messages of `cache` as volatile, including those that were first charged to a stored
@@ -267,7 +267,7 @@ impl MemoryBudget {
 /// Entries in ascending order of sequence numbers, with their memory counted.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    entries: VecDeque<Entry>,
+    entries: VecDeque<QueueEntry>,
     memory: usize,
 }
 
@@ -280,37 +280,37 @@ impl Cache {
         self.memory
     }
 
-    pub(super) fn front(&self) -> Option<&Entry> {
+    pub(super) fn front(&self) -> Option<&QueueEntry> {
         self.entries.front()
     }
 
-    pub(super) fn back(&self) -> Option<&Entry> {
+    pub(super) fn back(&self) -> Option<&QueueEntry> {
         self.entries.back()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &QueueEntry> {
         self.entries.iter()
     }
 
     /// The first entry from `seq` on.
-    pub(super) fn from(&self, seq: Seq) -> Option<&Entry> {
+    pub(super) fn from(&self, seq: Seq) -> Option<&QueueEntry> {
         self.entries.get(self.entries.partition_point(|entry| entry.seq < seq))
     }
 
     /// Takes the entry `seq` out.
-    pub(super) fn take(&mut self, seq: Seq, budget: &mut MemoryBudget, volatile: bool) -> Option<Entry> {
+    pub(super) fn take(&mut self, seq: Seq, budget: &mut MemoryBudget, volatile: bool) -> Option<QueueEntry> {
         let at = self.entries.binary_search_by_key(&seq, |entry| entry.seq).ok()?;
         self.remove(at, budget, volatile)
     }
 
-    pub(super) fn push_back(&mut self, entry: Entry, budget: &mut MemoryBudget, volatile: bool) {
+    pub(super) fn push_back(&mut self, entry: QueueEntry, budget: &mut MemoryBudget, volatile: bool) {
         assert!(self.back().is_none_or(|last| last.seq < entry.seq), "I2: a window is in order");
         self.memory += budget.enter(&entry, volatile);
         self.entries.push_back(entry);
     }
 
     /// Puts an entry back where its number belongs.
-    pub(super) fn insert(&mut self, entry: Entry, budget: &mut MemoryBudget, volatile: bool) {
+    pub(super) fn insert(&mut self, entry: QueueEntry, budget: &mut MemoryBudget, volatile: bool) {
         let at = self.entries.partition_point(|other| other.seq < entry.seq);
         assert!(
             self.entries.get(at).is_none_or(|other| other.seq != entry.seq),
@@ -320,13 +320,18 @@ impl Cache {
         self.entries.insert(at, entry);
     }
 
-    pub(super) fn remove(&mut self, at: usize, budget: &mut MemoryBudget, volatile: bool) -> Option<Entry> {
+    pub(super) fn remove(
+        &mut self,
+        at: usize,
+        budget: &mut MemoryBudget,
+        volatile: bool,
+    ) -> Option<QueueEntry> {
         let entry = if at == 0 { self.entries.pop_front() } else { self.entries.remove(at) }?;
         self.released(&entry, budget, volatile);
         Some(entry)
     }
 
-    pub(super) fn pop_back(&mut self, budget: &mut MemoryBudget, volatile: bool) -> Option<Entry> {
+    pub(super) fn pop_back(&mut self, budget: &mut MemoryBudget, volatile: bool) -> Option<QueueEntry> {
         let entry = self.entries.pop_back()?;
         self.released(&entry, budget, volatile);
         Some(entry)
@@ -344,7 +349,7 @@ impl Cache {
         self.memory = 0;
     }
 
-    fn released(&mut self, entry: &Entry, budget: &mut MemoryBudget, volatile: bool) {
+    fn released(&mut self, entry: &QueueEntry, budget: &mut MemoryBudget, volatile: bool) {
         self.memory -= budget.leave(entry, volatile);
         if self.entries.is_empty() && self.entries.capacity() > IDLE_CAPACITY_MAX {
             self.entries = VecDeque::new();

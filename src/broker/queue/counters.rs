@@ -1,24 +1,24 @@
 //! What happened to the messages of one queue.
 
-use tidegate_model::link::ledger::Inflow;
+use tidegate_model::bridge::ledger::Inflow;
 use tidegate_model::status::QueueCounters;
 use tidegate_model::{DropCause, Outflow};
 
-use super::ledger::Account;
+use super::ledger::LedgerAccount;
 
 /// A compact form of [`QueueCounters`]. The counters of rare outcomes are allocated on first use, since most
 /// queues of a busy gateway are idle.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct CompactCounters {
     enqueued: u64,
     restored: u64,
     delivered: u64,
     rare: Option<Box<QueueCounters>>,
     /// The ledger, if the queue belongs to a bridge.
-    pub(super) account: Option<Box<Account>>,
+    pub(super) account: Option<Box<LedgerAccount>>,
 }
 
-impl Counts {
+impl CompactCounters {
     /// The counts of a queue that was restored with `messages` waiting.
     pub(super) fn recovered(messages: u64) -> Self {
         Self { enqueued: messages, restored: messages, ..Self::default() }
@@ -81,8 +81,8 @@ impl Counts {
             Outflow::MovedOut => &mut self.rare().moved,
             Outflow::Dropped(DropCause::Denied) => &mut self.rare().denied,
             Outflow::DeadLetter
-            | Outflow::Dropped(DropCause::Refused | DropCause::Qos0Refused | DropCause::NoRule) => {
-                &mut self.rare().refused
+            | Outflow::Dropped(DropCause::Rejected | DropCause::Qos0Rejected | DropCause::NoRule) => {
+                &mut self.rare().rejected
             }
             Outflow::Dropped(_) => &mut self.rare().dropped_oldest,
         };

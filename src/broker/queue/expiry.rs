@@ -6,7 +6,7 @@ use super::Queue;
 
 /// The state of the next pass that removes a queue's expired messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Pass {
+pub enum ExpiryPass {
     /// No pass is planned: the queue has a consumer, or its first messages do not expire.
     #[default]
     None,
@@ -16,7 +16,7 @@ pub enum Pass {
     Reading,
 }
 
-impl Pass {
+impl ExpiryPass {
     /// Whether a pass at `due` would begin sooner than this one.
     #[inline]
     pub(crate) fn is_later_than(self, due: Mono) -> bool {
@@ -30,7 +30,7 @@ impl Pass {
 
 /// Whether a queue holds messages that expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Expiring {
+pub(super) enum ExpiryState {
     No,
     /// One has joined, the queue was recovered with unknown content, or it has an age limit.
     Maybe,
@@ -40,7 +40,7 @@ pub(super) enum Expiring {
     },
 }
 
-impl Expiring {
+impl ExpiryState {
     /// The state of an empty queue. With an age limit, each message that joins will expire.
     pub(super) fn of_empty(limits: &QueueLimits) -> Self {
         if limits.age_secs_max.is_some() { Self::Maybe } else { Self::No }
@@ -69,35 +69,35 @@ impl Queue {
     }
 
     #[inline]
-    pub(crate) fn may_hold_expiring(&self) -> bool {
-        self.expiring != Expiring::No
+    pub(crate) fn may_contain_expiring(&self) -> bool {
+        self.expiring != ExpiryState::No
     }
 
     /// Records that a message which expires has joined.
-    pub(crate) fn note_expiring(&mut self) {
-        if self.expiring == Expiring::No {
-            self.expiring = Expiring::Maybe;
+    pub(crate) fn record_expiring(&mut self) {
+        if self.expiring == ExpiryState::No {
+            self.expiring = ExpiryState::Maybe;
         }
     }
 
     /// Whether expired messages could soon keep new ones out: the queue may hold some, and has reached half of
     /// its limit. With `drop-head` new ones always get in.
     pub(crate) fn is_filling(&self) -> bool {
-        self.may_hold_expiring() && self.limits.overflow != Overflow::DropHead && !self.is_below_half()
+        self.may_contain_expiring() && self.limits.overflow != Overflow::DropHead && !self.is_below_half()
     }
 
     /// Whether the first message may be another than the last pass has found.
     pub(crate) fn has_unseen_front(&self) -> bool {
-        self.expiring != Expiring::FrontSeen { departed: self.departed() }
+        self.expiring != ExpiryState::FrontSeen { departed: self.departed() }
     }
 
     /// Records that a pass has ended at the first message that has not expired.
-    pub(crate) fn note_pass_end(&mut self, now: Wall) {
+    pub(crate) fn record_pass_end(&mut self, now: Wall) {
         self.last_pass_at = now;
         if self.messages == 0 {
-            self.expiring = Expiring::of_empty(&self.limits);
+            self.expiring = ExpiryState::of_empty(&self.limits);
         } else if self.is_filling() {
-            self.expiring = Expiring::FrontSeen { departed: self.departed() };
+            self.expiring = ExpiryState::FrontSeen { departed: self.departed() };
         }
     }
 

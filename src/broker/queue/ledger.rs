@@ -6,28 +6,28 @@
 //! The two functions that change a queue's length take the message's origin or outcome as an argument, so no
 //! path can skip the count.
 
-use tidegate_model::link::ledger::{Inflow, Ledger};
+use tidegate_model::bridge::ledger::{Inflow, Ledger};
 use tidegate_model::{DropCause, Message, Outflow, Qos};
 
 use super::overflow::OverflowOutcome;
-use super::{Discard, Queue};
+use super::{DiscardCause, Queue};
 
 /// The ledger of a bridge's queue.
 #[derive(Debug, Default)]
-pub(super) struct Account {
+pub(super) struct LedgerAccount {
     pub(super) ledger: Ledger,
     /// Unqueued messages that the bridge has not reported on.
     unqueued: u64,
 }
 
-impl From<Discard> for Outflow {
-    fn from(discard: Discard) -> Self {
+impl From<DiscardCause> for Outflow {
+    fn from(discard: DiscardCause) -> Self {
         match discard {
-            Discard::Expired => Self::Expired,
-            Discard::Full(cause) => Self::Dropped(cause),
-            Discard::Moved => Self::MovedOut,
-            Discard::Purged => Self::Purged,
-            Discard::Denied => Self::Dropped(DropCause::Denied),
+            DiscardCause::Expired => Self::Expired,
+            DiscardCause::Full(cause) => Self::Dropped(cause),
+            DiscardCause::Moved => Self::MovedOut,
+            DiscardCause::Purged => Self::Purged,
+            DiscardCause::Denied => Self::Dropped(DropCause::Denied),
         }
     }
 }
@@ -35,7 +35,7 @@ impl From<Discard> for Outflow {
 impl Queue {
     /// Starts the queue's ledger. The messages already queued count as restored.
     pub(crate) fn open_ledger(&mut self) {
-        let mut account = Box::<Account>::default();
+        let mut account = Box::<LedgerAccount>::default();
         account.ledger.enter(Inflow::Restored, self.messages);
         self.counters.account = Some(account);
     }
@@ -81,7 +81,7 @@ impl Queue {
     /// As [`unqueued_left`](Self::unqueued_left); `last` is the last of these messages.
     pub(crate) fn unqueued_left_with(&mut self, outflow: Outflow, messages: u64, last: &Message) {
         self.unqueued_left(outflow, messages);
-        self.note_topic(outflow, last);
+        self.record_dropped_topic(outflow, last);
     }
 
     /// Counts the unqueued messages that the bridge has not reported on as dropped, when its connection ends.
@@ -114,7 +114,7 @@ impl Queue {
 
     /// Injects a fault that a test must detect: runs `work` without updating the ledger.
     #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn past_ledger<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn without_ledger<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let account = self.counters.account.take();
         let done = work(self);
         self.counters.account = account;
@@ -122,11 +122,11 @@ impl Queue {
     }
 
     /// Remembers the topic of a message that has left as `outflow`, if that is a drop.
-    pub(crate) fn note_topic(&mut self, outflow: Outflow, message: &Message) {
+    pub(crate) fn record_dropped_topic(&mut self, outflow: Outflow, message: &Message) {
         if let Some(account) = &mut self.counters.account
             && matches!(outflow, Outflow::Dropped(_))
         {
-            account.ledger.note_topic(outflow, message.topic());
+            account.ledger.record_dropped_topic(outflow, message.topic());
         }
     }
 }

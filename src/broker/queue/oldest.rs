@@ -6,7 +6,7 @@
 use tidegate_model::{DeliveryOptions, Wall};
 
 use super::Queue;
-use super::cache::Entry;
+use super::cache::QueueEntry;
 
 /// Whether a bridge's delivery with these `options` is the copy of a retained message. A bridge subscribes
 /// without identifiers, so any that is here is the broker's own mark.
@@ -18,7 +18,7 @@ pub(crate) fn is_marked_as_copy(options: &DeliveryOptions) -> bool {
 impl Queue {
     /// Whether this is a bridge's queue, and `entry` the copy of a retained message.
     #[inline]
-    pub(crate) fn is_copy_for_bridge(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_copy_for_bridge(&self, entry: &QueueEntry) -> bool {
         is_marked_as_copy(&entry.options) && self.ledger().is_some()
     }
 
@@ -37,7 +37,7 @@ impl Queue {
 
     /// Dates the messages that are only in the store by `entry`, which borders on them.
     #[inline]
-    pub(super) fn date_spilled_by(&mut self, entry: &Entry) {
+    pub(super) fn date_spilled_by(&mut self, entry: &QueueEntry) {
         if !self.is_copy_for_bridge(entry) {
             self.date_spilled(entry.message.published());
         }

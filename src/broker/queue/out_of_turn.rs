@@ -8,41 +8,41 @@ use std::collections::BTreeSet;
 
 use tidegate_model::Seq;
 
-use super::cache::{Entry, MemoryBudget};
-use super::{Discard, Load, Queue};
+use super::cache::{MemoryBudget, QueueEntry};
+use super::{DiscardCause, PageLoadState, Queue};
 
 /// The sequence numbers to ignore in a loaded page, because their messages were handed out of turn.
 #[derive(Debug, Default)]
-pub(super) struct OutOfTurn {
+pub(super) struct OutOfTurnMessages {
     /// The messages that are in flight out of turn.
     taken: BTreeSet<Seq>,
     /// The messages of `taken` that were settled since the pending page was requested.
     settled: BTreeSet<Seq>,
     /// Whether the pending page is only scanned, and does not join the cache.
-    probing: bool,
+    is_scanning: bool,
     /// Whether the store filters the pending page by the scanners' selectors.
     filtered: bool,
 }
 
 impl Queue {
     /// The first waiting message in memory from `seq` on.
-    pub(crate) fn next_waiting(&self, seq: Seq) -> Option<&Entry> {
+    pub(crate) fn next_waiting(&self, seq: Seq) -> Option<&QueueEntry> {
         self.cache.from(seq)
     }
 
     /// Hands out the waiting message `seq`, whatever waits before it.
-    pub(crate) fn hand_out_of_turn(&mut self, seq: Seq, budget: &mut MemoryBudget) -> Option<Entry> {
+    pub(crate) fn hand_out_of_turn(&mut self, seq: Seq, budget: &mut MemoryBudget) -> Option<QueueEntry> {
         if self.cache.front().is_some_and(|front| front.seq == seq) {
             return self.hand_out(budget);
         }
         let volatile = self.is_volatile();
         let entry = self.cache.take(seq, budget, volatile)?;
-        self.hold_out_of_turn(seq);
+        self.take_out_of_turn(seq);
         Some(entry)
     }
 
     /// Counts the message `seq` as in flight out of turn. It must be stored, and not in the cache.
-    pub(crate) fn hold_out_of_turn(&mut self, seq: Seq) {
+    pub(crate) fn take_out_of_turn(&mut self, seq: Seq) {
         assert!(!self.is_volatile() && seq < self.tail, "only what is in the store");
         assert!(self.out_of_turn.get_or_insert_default().taken.insert(seq), "a message is taken once");
         self.unsettled += 1;
@@ -70,7 +70,7 @@ impl Queue {
     pub(crate) fn settled_out_of_turn(&mut self, seq: Seq) {
         if let Some(out_of_turn) = &mut self.out_of_turn
             && out_of_turn.taken.remove(&seq)
-            && matches!(self.load, Load::Asked { .. })
+            && matches!(self.load, PageLoadState::Asked { .. })
         {
             out_of_turn.settled.insert(seq);
         }
@@ -93,14 +93,14 @@ impl Queue {
         &mut self,
         seq: Seq,
         size: u32,
-        cause: Discard,
+        cause: DiscardCause,
         budget: &mut MemoryBudget,
     ) -> bool {
         if self.is_volatile() || seq < self.loaded_to || !self.waits(seq) {
             return false;
         }
         // Mark the message as taken, so that a page that is being loaded does not bring it back.
-        self.hold_out_of_turn(seq);
+        self.take_out_of_turn(seq);
         self.unsettled -= 1;
         self.leave(size, cause.into(), budget);
         true
@@ -122,21 +122,24 @@ impl Queue {
     pub(super) fn end_page_request(&mut self) {
         if let Some(out_of_turn) = &mut self.out_of_turn {
             out_of_turn.settled.clear();
-            out_of_turn.probing = false;
+            out_of_turn.is_scanning = false;
         }
     }
 
     /// Whether the pending page is only scanned, and does not join the cache.
-    pub(crate) fn is_probing(&self) -> bool {
-        self.out_of_turn.as_ref().is_some_and(|out_of_turn| out_of_turn.probing)
+    pub(crate) fn is_scanning(&self) -> bool {
+        self.out_of_turn.as_ref().is_some_and(|out_of_turn| out_of_turn.is_scanning)
     }
 
     /// Records the request of a page to scan, which starts at `from` and has `reserved` bytes of the budget.
-    pub(crate) fn probed_from(&mut self, from: Seq, reserved: usize, filtered: bool) {
-        assert!(self.load == Load::Idle && from >= self.loaded_to && from < self.tail, "beyond the cache");
-        self.load = Load::Asked { from, until: self.tail, reserved, stale: false };
+    pub(crate) fn begin_scan_request(&mut self, from: Seq, reserved: usize, filtered: bool) {
+        assert!(
+            self.load == PageLoadState::Idle && from >= self.loaded_to && from < self.tail,
+            "beyond the cache"
+        );
+        self.load = PageLoadState::Asked { from, until: self.tail, reserved, stale: false };
         let out_of_turn = self.out_of_turn.get_or_insert_default();
-        out_of_turn.probing = true;
+        out_of_turn.is_scanning = true;
         out_of_turn.filtered = filtered;
     }
 
@@ -148,21 +151,21 @@ impl Queue {
 
     /// Returns the entries of a page to scan, except those handed out of turn. `None` if the page was not
     /// requested.
-    pub(crate) fn end_probe(
+    pub(crate) fn end_scan_request(
         &mut self,
         page: tidegate_model::Page,
         budget: &mut MemoryBudget,
-    ) -> Option<Vec<Entry>> {
-        let Load::Asked { from, reserved, .. } = self.load else { return None };
+    ) -> Option<Vec<QueueEntry>> {
+        let PageLoadState::Asked { from, reserved, .. } = self.load else { return None };
         if page.from != from {
             return None;
         }
-        self.load = Load::Idle;
+        self.load = PageLoadState::Idle;
         budget.unreserve(reserved);
         // Filter out only the taken messages: the load cursor may have moved back since the request, but not forward.
         let fresh = page.entries.into_iter().filter(|entry| !self.is_taken(entry.seq));
         let entries =
-            fresh.map(|entry| Entry { seq: entry.seq, message: entry.message, options: entry.options });
+            fresh.map(|entry| QueueEntry { seq: entry.seq, message: entry.message, options: entry.options });
         let entries = entries.collect();
         self.end_page_request();
         Some(entries)

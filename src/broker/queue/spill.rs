@@ -2,9 +2,9 @@
 
 use tidegate_model::{QueueId, Seq};
 
-use super::cache::{Entry, MemoryBudget};
+use super::cache::{MemoryBudget, QueueEntry};
 use super::flow_control::ConsumerState;
-use super::{Load, Queue};
+use super::{PageLoadState, Queue};
 use crate::journal::CommitPoint;
 
 impl Queue {
@@ -16,12 +16,12 @@ impl Queue {
         &mut self,
         id: QueueId,
         scratch: bool,
-        held: Vec<Entry>,
+        returnable: Vec<QueueEntry>,
         unstored: u64,
         budget: &mut MemoryBudget,
-    ) -> Vec<Entry> {
+    ) -> Vec<QueueEntry> {
         assert!(self.is_volatile(), "a queue becomes durable once");
-        let mut all = held;
+        let mut all = returnable;
         while let Some(entry) = self.cache.remove(0, budget, true) {
             all.push(entry);
         }
@@ -46,7 +46,10 @@ impl Queue {
     /// Makes a scratch queue volatile again if it is empty, or if its consumer has caught up and all waiting
     /// messages are in memory. Returns its former ID.
     pub(crate) fn demote(&mut self, budget: &mut MemoryBudget) -> Option<QueueId> {
-        if !self.scratch || self.load != Load::Idle || (self.messages > 0 && !self.fits_in_memory(budget)) {
+        if !self.scratch
+            || self.load != PageLoadState::Idle
+            || (self.messages > 0 && !self.fits_in_memory(budget))
+        {
             return None;
         }
         budget.become_volatile(&self.cache);
@@ -68,10 +71,16 @@ impl Queue {
 
     /// Puts a renumbered message back after [`spill_to_disk`](Self::spill_to_disk): into the cache, unless it is
     /// in flight to a consumer.
-    pub(crate) fn readmit(&mut self, entry: Entry, held: bool, at: CommitPoint, budget: &mut MemoryBudget) {
+    pub(crate) fn readmit(
+        &mut self,
+        entry: QueueEntry,
+        is_in_flight: bool,
+        at: CommitPoint,
+        budget: &mut MemoryBudget,
+    ) {
         debug_assert!(entry.seq < self.loaded_to, "I2: a readmitted message has one of the new numbers");
         self.marks.enqueue(entry.seq, at);
-        if held {
+        if is_in_flight {
             self.handed_to = self.handed_to.max(entry.seq + 1);
         } else {
             self.cache.push_back(entry, budget, false);

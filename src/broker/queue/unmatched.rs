@@ -12,14 +12,14 @@ use std::sync::Arc;
 use tidegate_model::{Seq, Wall, topic};
 
 use super::Queue;
-use super::cache::{Entry, MemoryBudget};
+use super::cache::{MemoryBudget, QueueEntry};
 
 /// The local filters of a bridge's `out` rules.
 pub(crate) type OutFilters = Arc<[Box<str>]>;
 
 /// The unmatched messages of a queue, after an `out` rule was removed.
 #[derive(Debug)]
-pub(super) struct Unmatched {
+pub(super) struct UnmatchedRange {
     filters: OutFilters,
     /// No unmatched message lies outside of this range. It ends at the queue's tail when the rules changed.
     range: Range<Seq>,
@@ -29,8 +29,8 @@ pub(super) struct Unmatched {
     skipped_to: Seq,
 }
 
-impl Unmatched {
-    fn has(&self, entry: &Entry) -> bool {
+impl UnmatchedRange {
+    fn has(&self, entry: &QueueEntry) -> bool {
         let topic = entry.message.topic();
         entry.seq < self.range.end && !self.filters.iter().any(|filter| topic::matches(filter, topic))
     }
@@ -41,8 +41,9 @@ impl Queue {
     /// message may be in flight or postponed.
     pub(crate) fn set_out_filters(&mut self, filters: Option<OutFilters>) {
         let range = 1..self.tail;
-        self.unmatched = filters
-            .map(|filters| Box::new(Unmatched { filters, range, counted_to: 1, messages: 0, skipped_to: 0 }));
+        self.unmatched = filters.map(|filters| {
+            Box::new(UnmatchedRange { filters, range, counted_to: 1, messages: 0, skipped_to: 0 })
+        });
         if self.is_volatile() {
             let messages = self.cache.iter().filter(|entry| self.is_unmatched(entry)).count();
             self.count_unmatched(messages as u64, self.tail);
@@ -56,7 +57,7 @@ impl Queue {
 
     /// Whether no `out` rule matches `entry` any more.
     #[inline]
-    pub(crate) fn is_unmatched(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_unmatched(&self, entry: &QueueEntry) -> bool {
         self.unmatched.as_ref().is_some_and(|unmatched| unmatched.has(entry))
     }
 
@@ -102,7 +103,7 @@ impl Queue {
     }
 
     /// Updates the number of unmatched messages after `entry` was discarded.
-    pub(crate) fn uncount_unmatched(&mut self, entry: &Entry) {
+    pub(crate) fn uncount_unmatched(&mut self, entry: &QueueEntry) {
         if let Some(unmatched) = &mut self.unmatched
             && entry.seq < unmatched.counted_to
             && unmatched.has(entry)
@@ -112,23 +113,23 @@ impl Queue {
     }
 
     /// The first waiting message of a volatile queue that is not unmatched.
-    pub(crate) fn next_matched(&self) -> Option<&Entry> {
+    pub(crate) fn next_matched(&self) -> Option<&QueueEntry> {
         let Some(unmatched) = &self.unmatched else { return self.front() };
-        let next = |entry: &&Entry| self.cache.from(entry.seq + 1);
+        let next = |entry: &&QueueEntry| self.cache.from(entry.seq + 1);
         std::iter::successors(self.cache.from(unmatched.skipped_to), next).find(|entry| !unmatched.has(entry))
     }
 
     /// As [`waiting_since`](Self::waiting_since), for the matched messages in memory.
     pub(crate) fn matched_since(&self) -> Option<Wall> {
         let is_unmatched =
-            |entry: &Entry| self.unmatched.as_ref().is_some_and(|unmatched| unmatched.has(entry));
+            |entry: &QueueEntry| self.unmatched.as_ref().is_some_and(|unmatched| unmatched.has(entry));
         let mut entries = std::iter::successors(self.next_matched(), |entry| self.cache.from(entry.seq + 1));
         let oldest = entries.find(|entry| !is_unmatched(entry) && !self.is_copy_for_bridge(entry))?;
         Some(oldest.message.published())
     }
 
     /// Hands out the [`next_matched`](Self::next_matched) message of a queue in memory.
-    pub(crate) fn hand_out_matched(&mut self, budget: &mut MemoryBudget) -> Option<Entry> {
+    pub(crate) fn hand_out_matched(&mut self, budget: &mut MemoryBudget) -> Option<QueueEntry> {
         let entry = self.cache.take(self.next_matched()?.seq, budget, true)?;
         self.handed_to = self.handed_to.max(entry.seq + 1);
         self.unsettled += 1;

@@ -9,7 +9,7 @@ use std::ops::Range;
 use tidegate_model::Seq;
 
 use super::cache::MemoryBudget;
-use super::{Load, Queue};
+use super::{PageLoadState, Queue};
 use crate::journal::Journal;
 
 /// Consecutive messages that wait only in the store.
@@ -21,7 +21,7 @@ pub(crate) struct UnreadRun {
 
 /// The messages of a queue that a purge leaves.
 #[derive(Debug, Default)]
-pub(crate) struct Spared {
+pub(crate) struct SparedMessages {
     /// The size of each message in flight.
     pub(crate) in_flight: BTreeMap<Seq, u32>,
     /// The size of each waiting message that a subscriber may have already. 0: it is not known.
@@ -39,13 +39,13 @@ impl Queue {
     /// Whether the queue has messages below `end` only in the store, and nothing needs to know each of them.
     pub(crate) fn may_purge_unread(&self, end: Seq) -> bool {
         let is_plain = self.postponed.is_none() && self.unmatched_range().is_none();
-        let is_loading_in_turn = !self.is_probing() && self.load != Load::Unavailable;
-        self.is_lasting() && self.loaded_to < end && is_plain && is_loading_in_turn
+        let is_loading_in_turn = !self.is_scanning() && self.load != PageLoadState::Unavailable;
+        self.is_persistent() && self.loaded_to < end && is_plain && is_loading_in_turn
     }
 
     /// The messages below `end` that wait only in the store, behind the `spared` ones. `None`: there are none, or
     /// they are not consecutive.
-    pub(crate) fn unread_run(&self, spared: &Spared, end: Seq) -> Option<UnreadRun> {
+    pub(crate) fn unread_run(&self, spared: &SparedMessages, end: Seq) -> Option<UnreadRun> {
         // Give up if a message is delayed or part of a prepared transaction, since its position is not known.
         if spared.in_flight.len() != self.unsettled as usize {
             return None;

@@ -1,14 +1,14 @@
 //! Gives each recovered queue to the session, shared subscription or named queue whose row names it.
 
 use hashbrown::HashMap;
-use tidegate_model::storage::{RecoveredQueue, Space};
+use tidegate_model::storage::{RecoveredQueue, RowSpace};
 use tidegate_model::{Now, QueueId, QueueKey, SessionKey, SharedSort, topic};
 
 use super::{RestoreError, stored_filter};
 use crate::dates::plan_session_end;
 use crate::dispatch::Dispatcher;
 use crate::queue::group::Group;
-use crate::queue::{Owner, Queue};
+use crate::queue::{Queue, QueueOwner};
 use crate::session::rows::{BadRow, SessionRow, decode_group, decode_named};
 use crate::session::{Session, owner_rows};
 
@@ -51,7 +51,7 @@ impl QueueOwners {
     ) -> Result<(), RestoreError> {
         let row = SessionRow::decode(value)?;
         let key = dispatcher.sessions.next_key();
-        let queue = self.queue(dispatcher, row.queue, Owner::Session(key), client_id)?;
+        let queue = self.queue(dispatcher, row.queue, QueueOwner::Session(key), client_id)?;
         let was_connected = row.connected;
         self.sessions.insert(row.queue, key);
         restore_session(dispatcher, client_id, row, queue, self.now);
@@ -69,9 +69,9 @@ impl QueueOwners {
         value: &[u8],
     ) -> Result<(), RestoreError> {
         let id = decode_group(value)?;
-        let filter = stored_filter(Space::Group, name)?;
+        let filter = stored_filter(RowSpace::Group, name)?;
         let key = dispatcher.groups.next_key();
-        let queue = self.queue(dispatcher, id, Owner::Group(key), name)?;
+        let queue = self.queue(dispatcher, id, QueueOwner::Group(key), name)?;
         dispatcher.groups.insert(Group::new(name, &filter.filter, queue), &mut dispatcher.router);
         Ok(())
     }
@@ -87,7 +87,7 @@ impl QueueOwners {
             return Err(BadRow("named queue's topic").into());
         }
         let key = dispatcher.groups.next_key();
-        let queue = self.queue(dispatcher, id, Owner::Group(key), topic)?;
+        let queue = self.queue(dispatcher, id, QueueOwner::Group(key), topic)?;
         let group = dispatcher.named_group(topic, queue, mark);
         dispatcher.groups.insert(group, &mut dispatcher.router);
         Ok(())
@@ -97,7 +97,7 @@ impl QueueOwners {
         &mut self,
         dispatcher: &mut Dispatcher,
         id: QueueId,
-        owner: Owner,
+        owner: QueueOwner,
         name: &str,
     ) -> Result<QueueKey, RestoreError> {
         let found = self.queues.remove(&id).ok_or(RestoreError::MissingQueue(id.0))?;
@@ -131,6 +131,6 @@ pub(super) fn restore_method(dispatcher: &mut Dispatcher, key: &[u8], value: &[u
     let session = dispatcher.sessions.of_client(client_id);
     if !session.is_some_and(|session| dispatcher.sessions[session].restore_method(&user)) {
         // Delete the row: its session no longer exists, or belongs to another user.
-        dispatcher.journal.delete_leftover(Space::Broker, key.into());
+        dispatcher.journal.delete_leftover(RowSpace::Broker, key.into());
     }
 }

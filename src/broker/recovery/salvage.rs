@@ -6,23 +6,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_model::storage::{RecoveredQueue, Row, Salvage, Space, Target, Targets};
-use tidegate_model::{DeliveryOptions, Message, QueueId, Recovered, Seq};
+use tidegate_model::storage::{EnqueueTarget, EnqueueTargets, RecoveredQueue, Row, RowSpace, SalvageInfo};
+use tidegate_model::{DeliveryOptions, Message, QueueId, RecoveredState, Seq};
 
 use crate::dispatch::Dispatcher;
-use crate::session::inflight::Awaits;
+use crate::session::in_flight::AwaitedAck;
 use crate::session::prepared_rows::{StoredPart, read_part, split_part_key};
 use crate::session::rows::{SessionRow, decode_group, decode_named, decode_outbound, split_key};
 
 type Queues = BTreeMap<QueueId, RecoveredQueue>;
 
 /// Repairs `recovered` so that every row has its queue, and every prepared transaction is complete.
-pub(super) fn repair(dispatcher: &mut Dispatcher, recovered: &mut Recovered, salvage: &Salvage) {
+pub(super) fn repair(dispatcher: &mut Dispatcher, recovered: &mut RecoveredState, salvage: &SalvageInfo) {
     let known: Queues = recovered.queues.iter().map(|queue| (queue.queue, queue.clone())).collect();
     let broken = broken_transactions(&recovered.rows, &known, salvage);
     let mut unpublished = Vec::new();
     for row in std::mem::take(&mut recovered.rows) {
-        let is_broken = row.0 == Space::Prepared
+        let is_broken = row.0 == RowSpace::Prepared
             && split_part_key(&row.1).is_ok_and(|(number, _)| broken.contains(&number));
         let missing = queue_of(&row).filter(|id| !known.contains_key(id));
         // Treat a missing queue with an old ID as deleted on purpose, so that its row is deleted too.
@@ -52,11 +52,11 @@ fn ownerless_queue(dispatcher: &mut Dispatcher, messages: Vec<Message>) -> Recov
     dispatcher.journal.create_queue(queue);
     let mut made = RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 };
     for message in messages {
-        let target = Target { queue, seq: made.tail, options: DeliveryOptions::default() };
+        let target = EnqueueTarget { queue, seq: made.tail, options: DeliveryOptions::default() };
         made.tail += 1;
         made.messages += 1;
         made.bytes += u64::from(message.size());
-        dispatcher.journal.enqueue(message, Targets::from_elem(target, 1));
+        dispatcher.journal.enqueue(message, EnqueueTargets::from_elem(target, 1));
     }
     made
 }
@@ -64,9 +64,9 @@ fn ownerless_queue(dispatcher: &mut Dispatcher, messages: Vec<Message>) -> Recov
 /// The queue that a row owns.
 fn queue_of((space, _, value): &Row) -> Option<QueueId> {
     match space {
-        Space::Session => SessionRow::decode(value).ok().map(|row| row.queue),
-        Space::Group => decode_group(value).ok(),
-        Space::NamedQueue => decode_named(value).ok().map(|(queue, _)| queue),
+        RowSpace::Session => SessionRow::decode(value).ok().map(|row| row.queue),
+        RowSpace::Group => decode_group(value).ok(),
+        RowSpace::NamedQueue => decode_named(value).ok().map(|(queue, _)| queue),
         _ => None,
     }
 }
@@ -74,21 +74,21 @@ fn queue_of((space, _, value): &Row) -> Option<QueueId> {
 /// The message that a row has in flight: for a prepared transaction, or for a session with QoS 2.
 fn delivery_of((space, key, value): &Row) -> Option<(QueueId, Seq)> {
     match space {
-        Space::Prepared if split_part_key(key).ok()?.1 > 0 => match read_part(value).ok()? {
+        RowSpace::Prepared if split_part_key(key).ok()?.1 > 0 => match read_part(value).ok()? {
             StoredPart::Settle(_, queue, seq, _) => Some((queue, seq)),
             _ => None,
         },
-        Space::OutboundQos2 => {
+        RowSpace::OutboundQos2 => {
             let (queue, rest) = split_key(key).ok()?;
             let (_, stage, seq) = decode_outbound(rest, value).ok()?;
-            (stage == Awaits::Resend).then_some((queue, seq))
+            (stage == AwaitedAck::Resend).then_some((queue, seq))
         }
         _ => None,
     }
 }
 
 /// Whether the message `seq` is still in the recovered `queue`.
-fn waits(queue: Option<&RecoveredQueue>, seq: Seq, salvage: &Salvage) -> bool {
+fn waits(queue: Option<&RecoveredQueue>, seq: Seq, salvage: &SalvageInfo) -> bool {
     queue.is_some_and(|queue| {
         let run = salvage.gone.range((queue.queue, 0)..=(queue.queue, seq)).next_back();
         (queue.head..queue.tail).contains(&seq) && run.is_none_or(|(_, end)| *end <= seq)
@@ -96,10 +96,10 @@ fn waits(queue: Option<&RecoveredQueue>, seq: Seq, salvage: &Salvage) -> bool {
 }
 
 /// Numbers of the prepared transactions that cannot be committed as a whole.
-fn broken_transactions(rows: &[Row], queues: &Queues, salvage: &Salvage) -> BTreeSet<u32> {
-    let is_broken = |number: u32, space: Space, value: &[u8]| match (space, read_part(value)) {
+fn broken_transactions(rows: &[Row], queues: &Queues, salvage: &SalvageInfo) -> BTreeSet<u32> {
+    let is_broken = |number: u32, space: RowSpace, value: &[u8]| match (space, read_part(value)) {
         // Count a decided transaction as broken: a checkpoint has the decision, but the log has lost its effects.
-        (Space::Decided, _) => true,
+        (RowSpace::Decided, _) => true,
         (_, Ok(StoredPart::Staged(queue, _))) => {
             let may_lack_end =
                 salvage.prepared_later.contains(&number) && !salvage.continued.contains(&queue);
@@ -107,10 +107,10 @@ fn broken_transactions(rows: &[Row], queues: &Queues, salvage: &Salvage) -> BTre
         }
         _ => false,
     };
-    let of_transactions = rows.iter().filter(|row| matches!(row.0, Space::Prepared | Space::Decided));
+    let of_transactions = rows.iter().filter(|row| matches!(row.0, RowSpace::Prepared | RowSpace::Decided));
     let broken = of_transactions.filter_map(|(space, key, value)| {
         let (number, part) = split_part_key(key).ok()?;
-        ((part > 0 || *space == Space::Decided) && is_broken(number, *space, value)).then_some(number)
+        ((part > 0 || *space == RowSpace::Decided) && is_broken(number, *space, value)).then_some(number)
     });
     broken.collect()
 }

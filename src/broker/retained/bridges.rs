@@ -1,17 +1,17 @@
-//! What [`Retained`] does for bridges: it decides how a message with RETAIN leaves, and finds the retained
+//! What [`RetainedMessages`] does for bridges: it decides how a message with RETAIN leaves, and finds the retained
 //! messages to resend. [`sync`](super::sync) has the rules.
 //!
-//! A round of resends is [`start_resend`](Retained::start_resend), and then
-//! [`poll_resend`](Retained::poll_resend) and [`resent`](Retained::resent) in turns, until no message is left.
+//! A round of resends is [`start_resend`](RetainedMessages::start_resend), and then
+//! [`poll_resend`](RetainedMessages::poll_resend) and [`resent`](RetainedMessages::resent) in turns, until no message is left.
 
 use std::ops::Range;
 
 use tidegate_model::api::RetainedReport;
-use tidegate_model::link::retained::RetainedBridge;
+use tidegate_model::bridge::retained::RetainedBridge;
 use tidegate_model::{BrokerConfig, Message, Mono, SessionKey, Wall};
 
-use super::sync::{Deferral, Handover, LinkAt, RetainedSync, Slice};
-use super::{Context, Retained};
+use super::sync::{LinkIndex, Qos0Deferral, ResendSlice, RetainedSync, UnpackerHandover};
+use super::{RetainedContext, RetainedMessages};
 use crate::journal::{CommitPoint, Journal};
 use crate::session::Session;
 
@@ -21,37 +21,37 @@ pub(crate) struct ResendRound {
     /// The bridges that are still to be visited.
     bridges: Range<usize>,
     /// The links of the current bridge that are still to be visited.
-    links: std::vec::IntoIter<LinkAt>,
-    slice: Option<Slice>,
+    links: std::vec::IntoIter<LinkIndex>,
+    slice: Option<ResendSlice>,
     store_is_full: bool,
 }
 
 /// A retained message or a deletion that is to join the queue of a link.
 #[derive(Debug)]
-pub(crate) struct Resend<'a> {
+pub(crate) struct ValueToResend<'a> {
     pub(crate) value: Message,
-    slice: &'a mut Slice,
+    slice: &'a mut ResendSlice,
 }
 
-/// What became of a [`Resend`].
+/// What became of a [`ValueToResend`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Resent<'a> {
+pub(crate) enum ResendOutcome<'a> {
     /// The value was queued as this copy, or no rule forwards it.
     Queued(&'a Message),
-    /// The value [waits](Resend::waits_for) for older messages.
+    /// The value [waits](ValueToResend::waits_for) for older messages.
     Postponed,
     NoRoom,
 }
 
 /// What the status of a bridge says of its retained messages.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SyncStatus {
+pub(crate) struct RetainedSyncStatus {
     pub(crate) deletions_missed: u64,
     pub(crate) resend_millis: Option<u64>,
     pub(crate) awaits_unpacker: bool,
 }
 
-impl Resend<'_> {
+impl ValueToResend<'_> {
     /// The link's client identifier.
     pub(crate) fn link(&self) -> &str {
         &self.slice.link
@@ -68,7 +68,7 @@ impl Resend<'_> {
     }
 }
 
-impl Retained {
+impl RetainedMessages {
     /// Whether any bridge forwards retained messages.
     #[inline]
     pub(crate) fn has_bridges(&self) -> bool {
@@ -81,27 +81,27 @@ impl Retained {
     }
 
     /// See [`RetainedSync::configure`].
-    pub(crate) fn configure(&mut self, bridges: Vec<RetainedBridge>, cx: &mut Context<'_>) {
+    pub(crate) fn configure(&mut self, bridges: Vec<RetainedBridge>, cx: &mut RetainedContext<'_>) {
         self.with_sync(cx, |sync, cx| sync.configure(bridges, cx));
     }
 
-    /// See [`RetainedSync::note_new_list`].
-    pub(crate) fn note_new_shards(&mut self, bridge: &str, now: Mono) {
-        self.sync.note_new_list(bridge, now);
+    /// See [`RetainedSync::on_new_list`].
+    pub(crate) fn on_new_shards(&mut self, bridge: &str, now: Mono) {
+        self.sync.on_new_list(bridge, now);
     }
 
-    /// See [`RetainedSync::note_lost_history`].
-    pub(crate) fn note_lost_history(&mut self, cx: &mut Context<'_>) {
-        self.with_sync(cx, RetainedSync::note_lost_history);
+    /// See [`RetainedSync::on_lost_history`].
+    pub(crate) fn on_lost_history(&mut self, cx: &mut RetainedContext<'_>) {
+        self.with_sync(cx, RetainedSync::on_lost_history);
     }
 
     /// Records an orderly stop, after which nothing needs to be resent for fear of a lost write.
-    pub(crate) fn stop(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn stop(&mut self, cx: &mut RetainedContext<'_>) {
         self.with_sync(cx, RetainedSync::remove_marker);
     }
 
-    pub(crate) fn bridge_status(&self, name: &str, now: Wall) -> SyncStatus {
-        SyncStatus {
+    pub(crate) fn bridge_status(&self, name: &str, now: Wall) -> RetainedSyncStatus {
+        RetainedSyncStatus {
             deletions_missed: self.sync.deletions_missed(name),
             resend_millis: self.sync.resend_millis(name, now),
             awaits_unpacker: self.sync.awaits_unpacker(name),
@@ -129,49 +129,58 @@ impl Retained {
         message: &Message,
         retain: bool,
         journal: &Journal,
-    ) -> Option<Deferral> {
+    ) -> Option<Qos0Deferral> {
         self.sync.defer(session, message, retain, journal)
     }
 
-    /// See [`RetainedSync::note_repeat`].
-    pub(crate) fn note_repeat(&mut self, key: SessionKey, topic: &str, cx: &mut Context<'_>) {
-        self.with_sync(cx, |sync, cx| sync.note_repeat(key, topic, cx));
+    /// See [`RetainedSync::on_redelivery`].
+    pub(crate) fn on_redelivery(&mut self, key: SessionKey, topic: &str, cx: &mut RetainedContext<'_>) {
+        self.with_sync(cx, |sync, cx| sync.on_redelivery(key, topic, cx));
     }
 
     /// See [`RetainedSync::handle_report`].
-    pub(crate) fn handle_report(&mut self, key: SessionKey, report: RetainedReport, cx: &mut Context<'_>) {
+    pub(crate) fn handle_report(
+        &mut self,
+        key: SessionKey,
+        report: RetainedReport,
+        cx: &mut RetainedContext<'_>,
+    ) {
         self.with_sync(cx, |sync, cx| sync.handle_report(key, report, cx));
     }
 
-    /// See [`RetainedSync::note_rejection`].
-    pub(crate) fn note_rejection(&mut self, key: SessionKey, message: &Message, cx: &mut Context<'_>) {
-        self.with_sync(cx, |sync, cx| sync.note_rejection(key, message, cx));
+    /// See [`RetainedSync::on_rejection`].
+    pub(crate) fn on_rejection(&mut self, key: SessionKey, message: &Message, cx: &mut RetainedContext<'_>) {
+        self.with_sync(cx, |sync, cx| sync.on_rejection(key, message, cx));
     }
 
-    /// See [`RetainedSync::note_move`].
-    pub(crate) fn note_move(&mut self, key: SessionKey, message: &Message, cx: &mut Context<'_>) {
-        self.with_sync(cx, |sync, cx| sync.note_move(key, message, cx));
+    /// See [`RetainedSync::on_move`].
+    pub(crate) fn on_move(&mut self, key: SessionKey, message: &Message, cx: &mut RetainedContext<'_>) {
+        self.with_sync(cx, |sync, cx| sync.on_move(key, message, cx));
     }
 
     /// See [`RetainedSync::hand_over`].
     pub(crate) fn hand_over(
         &mut self,
-        handover: &mut Handover,
+        handover: &mut UnpackerHandover,
         key: SessionKey,
         parent: &str,
-        cx: &mut Context<'_>,
+        cx: &mut RetainedContext<'_>,
     ) -> bool {
         self.with_sync(cx, |sync, cx| sync.hand_over(handover, key, parent, cx))
     }
 
     /// See [`RetainedSync::sweep`].
-    pub(crate) fn resend_all(&mut self, name: Option<&str>, cx: &mut Context<'_>) -> Vec<String> {
+    pub(crate) fn resend_all(&mut self, name: Option<&str>, cx: &mut RetainedContext<'_>) -> Vec<String> {
         self.with_sync(cx, |sync, cx| sync.sweep(name, cx))
     }
 
     /// Begins a round of resends. `None`: none is due.
     #[inline]
-    pub(crate) fn start_resend(&mut self, store_is_full: bool, cx: &mut Context<'_>) -> Option<ResendRound> {
+    pub(crate) fn start_resend(
+        &mut self,
+        store_is_full: bool,
+        cx: &mut RetainedContext<'_>,
+    ) -> Option<ResendRound> {
         if self.sync.deadline().is_none_or(|at| at > cx.now.mono) {
             return None;
         }
@@ -183,8 +192,8 @@ impl Retained {
     pub(crate) fn poll_resend<'a>(
         &mut self,
         round: &'a mut ResendRound,
-        cx: &mut Context<'_>,
-    ) -> Option<Resend<'a>> {
+        cx: &mut RetainedContext<'_>,
+    ) -> Option<ValueToResend<'a>> {
         let value = self.with_sync(cx, |sync, cx| {
             loop {
                 if let Some(slice) = &mut round.slice {
@@ -201,16 +210,21 @@ impl Retained {
                 }
             }
         })?;
-        Some(Resend { value, slice: round.slice.as_mut()? })
+        Some(ValueToResend { value, slice: round.slice.as_mut()? })
     }
 
     /// Records what became of the value that [`poll_resend`](Self::poll_resend) has returned.
-    pub(crate) fn resent(&mut self, resend: Resend<'_>, outcome: Resent<'_>, cx: &mut Context<'_>) {
-        let Resend { value, slice } = resend;
+    pub(crate) fn resent(
+        &mut self,
+        resend: ValueToResend<'_>,
+        outcome: ResendOutcome<'_>,
+        cx: &mut RetainedContext<'_>,
+    ) {
+        let ValueToResend { value, slice } = resend;
         self.with_sync(cx, |sync, cx| match outcome {
-            Resent::Queued(copy) => sync.note_queued(slice, &value, Some(copy), cx),
-            Resent::Postponed => sync.postpone(slice, &value, cx),
-            Resent::NoRoom => sync.note_queued(slice, &value, None, cx),
+            ResendOutcome::Queued(copy) => sync.record_queued(slice, &value, Some(copy), cx),
+            ResendOutcome::Postponed => sync.postpone(slice, &value, cx),
+            ResendOutcome::NoRoom => sync.record_queued(slice, &value, None, cx),
         });
     }
 }

@@ -1,24 +1,24 @@
 //! Checks the [`RetainedDemand`] of a transaction against the limits of retained messages.
 //!
-//! Its messages are tried in their order, as [`publish`](Retained::publish) will treat them. The messages of a large
+//! Its messages are tried in their order, as [`publish`](RetainedMessages::publish) will treat them. The messages of a large
 //! commit are published over many turns, so the room that they still need is reserved meanwhile.
 
-use tidegate_model::link::placement::fnv;
+use tidegate_model::bridge::placement::fnv;
 use tidegate_model::{Message, topic};
 
 use super::table::RetainedTable;
-use super::{Policy, Retained};
-use crate::demand::{Growth, RetainedDemand};
+use super::{RetainPolicy, RetainedMessages};
+use crate::demand::{RetainedDemand, TableGrowth};
 use crate::origin::{MessageOrigin, NotRetained};
 
-impl Retained {
+impl RetainedMessages {
     /// Adds a message to `demand`, unless it would be rejected behind the messages that are there already.
     pub(crate) fn add_to_demand(
         &self,
         demand: &mut RetainedDemand,
         message: &Message,
         origin: MessageOrigin<'_>,
-        policy: Policy,
+        policy: RetainPolicy,
     ) -> Result<(), NotRetained> {
         if !message.retain() || topic::is_queue(message.topic()) {
             return Ok(());
@@ -56,13 +56,16 @@ impl Retained {
     }
 
     /// What counts against the limits now, as the growth of an empty table.
-    pub(crate) fn level(&self) -> Growth {
-        Growth { topics: self.table().counted_messages() as i64, bytes: self.table().counted_bytes() as i64 }
+    pub(crate) fn level(&self) -> TableGrowth {
+        TableGrowth {
+            topics: self.table().counted_messages() as i64,
+            bytes: self.table().counted_bytes() as i64,
+        }
     }
 
     /// Keeps the room for these `needs` from all messages, in place of what was reserved before.
-    pub(crate) fn reserve(&mut self, needs: impl IntoIterator<Item = Growth>) {
-        let none = Growth::default();
+    pub(crate) fn reserve(&mut self, needs: impl IntoIterator<Item = TableGrowth>) {
+        let none = TableGrowth::default();
         self.rows.reserve(needs.into_iter().fold(none, |sum, need| sum + need.max(none)));
     }
 

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::link::placement::fnv;
-use tidegate_model::storage::Space;
+use tidegate_model::bridge::placement::fnv;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{Message, MessageHead, Wall};
 
 use super::sync::expire_alike;
@@ -26,7 +26,7 @@ const FINGERPRINTS_MAX: usize = 16_384;
 
 /// The fingerprint of the last message on each topic that has one.
 #[derive(Debug, Default)]
-pub(super) struct Fingerprints {
+pub(super) struct UnretainedFingerprints {
     by_topic: BTreeMap<u64, Fingerprint>,
 }
 
@@ -37,7 +37,7 @@ struct Fingerprint {
     expires: Option<Wall>,
 }
 
-impl Fingerprints {
+impl UnretainedFingerprints {
     /// Whether the message equals the last one on its topic, which had not expired when this one came.
     pub(super) fn contains(&self, message: &Message) -> bool {
         self.by_topic.get(&fnv(message.topic_bytes())).is_some_and(|known| {
@@ -65,7 +65,7 @@ impl Fingerprints {
         self.by_topic.insert(topic, Fingerprint { content, expires: Some(expires) });
         if is_stored {
             let value = [content.to_be_bytes(), expires.0.to_be_bytes()].concat();
-            journal.put(Space::Broker, row_key(topic), value.into());
+            journal.put(RowSpace::Broker, row_key(topic), value.into());
         }
     }
 
@@ -77,7 +77,7 @@ impl Fingerprints {
         }
     }
 
-    /// Restores a row of [`Space::Broker`], if it is a fingerprint.
+    /// Restores a row of [`RowSpace::Broker`], if it is a fingerprint.
     pub(super) fn restore(&mut self, key: &[u8], value: &[u8]) {
         let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
         if let Some(topic) = key.strip_prefix(ROW).and_then(number)
@@ -91,7 +91,7 @@ impl Fingerprints {
     #[inline(never)]
     fn remove_hash(&mut self, topic: u64, journal: &mut Journal) {
         if self.by_topic.remove(&topic).is_some() {
-            journal.delete(Space::Broker, row_key(topic));
+            journal.delete(RowSpace::Broker, row_key(topic));
         }
     }
 }
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_message_with_another_payload_or_other_properties_is_new() {
-        let mut unretained = Fingerprints::default();
+        let mut unretained = UnretainedFingerprints::default();
         unretained.insert(&message("t", b"open"), true, &mut Journal::new(0, u64::MAX));
         assert!(unretained.contains(&message("t", b"open")));
 
@@ -138,7 +138,7 @@ mod tests {
             Message::new("t", b"open", MessageHead { expires: Some(Wall(9)), ..MessageHead::default() });
         let content = content_hash(&command).to_be_bytes();
         for (expiry, matches) in [(&[][..], true), (&NEVER.0.to_be_bytes()[..], false)] {
-            let mut fingerprints = Fingerprints::default();
+            let mut fingerprints = UnretainedFingerprints::default();
             fingerprints.restore(&row_key(fnv(b"t")), &[&content[..], expiry].concat());
             assert_eq!(fingerprints.contains(&command), matches);
         }
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn beyond_the_bound_a_new_fingerprint_replaces_one_other() {
-        let mut unretained = Fingerprints::default();
+        let mut unretained = UnretainedFingerprints::default();
         let mut journal = Journal::new(0, u64::MAX);
         for number in 0..2 * FINGERPRINTS_MAX {
             let new = message(&number.to_string(), b"on");

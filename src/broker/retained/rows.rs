@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{BrokerConfig, Message, Mono, Now, Qos, Wall};
 
 use super::table::{RetainedTable, SetOutcome};
-use crate::demand::Growth;
+use crate::demand::TableGrowth;
 use crate::journal::{CommitPoint, Journal};
 
 /// The key of a row in stores of releases up to 0.15.0, which queued a message without room like any other. Without
@@ -21,7 +21,7 @@ const SENSOR_INTERVAL_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The retained message of each topic, kept in memory and written to the store.
 #[derive(Debug)]
-pub(super) struct Rows {
+pub(super) struct RetainedRows {
     values: RetainedTable,
     /// See [`BrokerConfig::retainable_bytes_max`].
     stored_bytes_max: u64,
@@ -34,7 +34,7 @@ pub(super) struct Rows {
 
 /// Whether and when a retained value is written to the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Write {
+pub(super) enum WriteMode {
     Never,
     Now,
     /// The write is deferred if the message has QoS 0 and its topic changes often.
@@ -43,7 +43,7 @@ pub(super) enum Write {
     Within(u16),
 }
 
-impl Rows {
+impl RetainedRows {
     pub(super) fn new(limits: &BrokerConfig) -> Self {
         Self {
             values: RetainedTable::new(limits),
@@ -54,7 +54,7 @@ impl Rows {
         }
     }
 
-    pub(super) fn reserve(&mut self, room: Growth) {
+    pub(super) fn reserve(&mut self, room: TableGrowth) {
         debug_assert!(room.topics >= 0 && room.bytes >= 0, "the reserved room is never negative");
         self.values.reserved = room;
     }
@@ -81,7 +81,7 @@ impl Rows {
 
         let stored = value.try_into().ok().map(u64::from_be_bytes).map(Wall);
         if stored.is_none() {
-            journal.put(Space::Broker, INCOMPLETE_ROW.into(), now.0.to_be_bytes().into());
+            journal.put(RowSpace::Broker, INCOMPLETE_ROW.into(), now.0.to_be_bytes().into());
         }
         self.values.mark_incomplete_until(stored.unwrap_or(now));
     }
@@ -91,19 +91,25 @@ impl Rows {
     pub(super) fn remove_unloaded(&mut self, topic: &str, journal: &mut Journal, now: Mono) {
         if self.store_has_more {
             journal.defer_rows(now);
-            journal.put_latest(Space::Retained, topic.as_bytes().into(), None);
+            journal.put_latest(RowSpace::Retained, topic.as_bytes().into(), None);
         }
     }
 
     /// Makes the message its topic's retained value. Returns `false` if there is no room for it.
-    pub(super) fn set(&mut self, message: &Message, write: Write, journal: &mut Journal, now: Now) -> bool {
+    pub(super) fn set(
+        &mut self,
+        message: &Message,
+        write: WriteMode,
+        journal: &mut Journal,
+        now: Now,
+    ) -> bool {
         let age = |last: &Message| Duration::from_millis(message.published().millis_since(last.published()));
         // Defer the write for sensors that retain each reading with QoS 0, as ESPHome does. They would otherwise
         // wear the card with commits that nobody waits for.
-        let is_deferred = write == Write::MayDefer
+        let is_deferred = write == WriteMode::MayDefer
             && message.qos() == Qos::AtMostOnce
             && self.values.get(message.topic()).is_some_and(|last| age(last) < SENSOR_INTERVAL_MAX);
-        if write != Write::Never && self.is_too_large(message) {
+        if write != WriteMode::Never && self.is_too_large(message) {
             return false;
         }
         if let SetOutcome::Rejected(_) = self.values.set(message.clone()) {
@@ -112,18 +118,18 @@ impl Rows {
         if message.expires().is_some() {
             self.plan_expiry(now);
         }
-        if write != Write::Never {
+        if write != WriteMode::Never {
             let mut row = Vec::with_capacity(message.size() as usize);
             message.encode(&mut row);
             self.changed_at = journal.commit_point();
-            if let Write::Within(millis) = write {
+            if let WriteMode::Within(millis) = write {
                 journal.defer_rows_within(millis, now.mono);
-                journal.put_latest(Space::Retained, message.topic_bytes().into(), Some(row.into()));
+                journal.put_latest(RowSpace::Retained, message.topic_bytes().into(), Some(row.into()));
             } else if is_deferred {
                 journal.defer_rows(now.mono);
-                journal.put_latest(Space::Retained, message.topic_bytes().into(), Some(row.into()));
+                journal.put_latest(RowSpace::Retained, message.topic_bytes().into(), Some(row.into()));
             } else {
-                journal.put(Space::Retained, message.topic_bytes().into(), row.into());
+                journal.put(RowSpace::Retained, message.topic_bytes().into(), row.into());
             }
         }
         true
@@ -136,7 +142,7 @@ impl Rows {
         let has_row = is_stored && (existed || self.store_has_more || !journal.is_durable(self.changed_at));
         if has_row {
             self.changed_at = journal.commit_point();
-            journal.delete(Space::Retained, topic.as_bytes().into());
+            journal.delete(RowSpace::Retained, topic.as_bytes().into());
         }
         has_row
     }
@@ -178,15 +184,15 @@ mod tests {
 
     #[test]
     fn a_deletion_is_written_only_if_the_store_may_have_the_value() {
-        let mut retained = Rows::new(&BrokerConfig::default());
+        let mut retained = RetainedRows::new(&BrokerConfig::default());
         let mut journal = Journal::new(0, u64::MAX);
         let value = Message::new("t", b"1", MessageHead { retain: true, ..MessageHead::default() });
         assert!(!retained.remove("t", true, &mut journal));
-        assert!(retained.set(&value, Write::Never, &mut journal, Now::default()));
+        assert!(retained.set(&value, WriteMode::Never, &mut journal, Now::default()));
         assert!(!retained.remove("t", false, &mut journal));
         assert_eq!(journal.memory(), 0);
 
-        assert!(retained.set(&value, Write::Now, &mut journal, Now::default()));
+        assert!(retained.set(&value, WriteMode::Now, &mut journal, Now::default()));
         assert!(retained.remove("t", true, &mut journal));
         assert!(retained.remove("t", true, &mut journal), "the first deletion is not durable yet");
     }

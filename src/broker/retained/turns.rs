@@ -13,11 +13,11 @@ use tidegate_model::{BrokerConfig, SessionKey};
 use crate::journal::{CommitPoint, Journal};
 
 /// The divisor of `store_queue_max` that gives the bytes after which slices pause.
-const STORE_QUEUE_PART: u64 = 4;
+const STORE_QUEUE_DIVISOR: u64 = 4;
 
 /// The sessions that are ready for a slice, in the order of their turns.
 #[derive(Debug)]
-pub(super) struct Turns {
+pub(super) struct SubscriberTurns {
     ready: VecDeque<SessionKey>,
     /// The sessions whose turn has come during the pause, and whose slices are stored.
     paused: VecDeque<SessionKey>,
@@ -28,9 +28,9 @@ pub(super) struct Turns {
     paused_until: Option<CommitPoint>,
 }
 
-impl Turns {
+impl SubscriberTurns {
     pub(super) fn new(limits: &BrokerConfig) -> Self {
-        let stored_bytes_max = limits.store_queue_bytes_max / STORE_QUEUE_PART;
+        let stored_bytes_max = limits.store_queue_bytes_max / STORE_QUEUE_DIVISOR;
         Self {
             ready: VecDeque::new(),
             paused: VecDeque::new(),

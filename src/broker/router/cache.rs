@@ -39,7 +39,7 @@ struct Half {
 
 /// The routes of a topic are not known.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Miss {
+pub(super) struct CacheMiss {
     /// Whether the cache had a stale entry for the topic.
     was_cached: bool,
 }
@@ -83,7 +83,7 @@ impl Cache {
 
     /// Whether the next lookup should use the cache. Call it once for each lookup. A cache that has never
     /// been full is always used, since it is still warming up.
-    pub(super) fn is_of_use(&mut self) -> bool {
+    pub(super) fn should_look_up(&mut self) -> bool {
         if self.pause > 0 {
             self.pause -= 1;
             return false;
@@ -104,7 +104,7 @@ impl Cache {
     }
 
     /// The routes of `topic`, if they are known and nothing has changed since.
-    pub(super) fn find(&mut self, hash: u64, topic: &str) -> Result<(Rc<[Route]>, RuleIndex), Miss> {
+    pub(super) fn find(&mut self, hash: u64, topic: &str) -> Result<(Rc<[Route]>, RuleIndex), CacheMiss> {
         let generation = self.generation;
         let young = self.young.entries.find(hash, |entry| *entry.topic == *topic);
         if let Some(entry) = young
@@ -114,9 +114,9 @@ impl Cache {
             return Ok((entry.routes.clone(), entry.rule_index));
         }
         let from = if young.is_some() { &mut self.young } else { &mut self.old };
-        let Some(entry) = from.take(hash, topic) else { return Err(Miss { was_cached: false }) };
+        let Some(entry) = from.take(hash, topic) else { return Err(CacheMiss { was_cached: false }) };
         if entry.generation != generation {
-            return Err(Miss { was_cached: true });
+            return Err(CacheMiss { was_cached: true });
         }
         let found = (entry.routes.clone(), entry.rule_index);
         self.found += 1;
@@ -126,7 +126,7 @@ impl Cache {
 
     /// Remembers the routes of `topic`, which was just missed, unless they alone would fill half of the
     /// cache.
-    pub(super) fn put(&mut self, hash: u64, topic: &str, miss: Miss, found: &(Rc<[Route]>, RuleIndex)) {
+    pub(super) fn put(&mut self, hash: u64, topic: &str, miss: CacheMiss, found: &(Rc<[Route]>, RuleIndex)) {
         if !miss.was_cached && !self.is_seen(hash) {
             return;
         }

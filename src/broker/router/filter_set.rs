@@ -1,14 +1,14 @@
 //! A set of numbered topic filters that is searched as the subscriptions are.
 
 use super::trie::Trie;
-use super::{Subscriber, Terms};
+use super::{FilterOptions, Subscriber};
 
 /// Distinct topic filters, each with a number. The cost of a lookup does not grow with their count.
 #[derive(Debug)]
 pub(crate) struct FilterSet {
     /// Each filter is a rule, whose number stands in place of a subscription identifier.
     trie: Trie,
-    found: Vec<(Subscriber, Terms)>,
+    found: Vec<(Subscriber, FilterOptions)>,
 }
 
 impl Default for FilterSet {
@@ -21,7 +21,11 @@ impl FilterSet {
     /// Adds a filter, unless it is longer than any topic.
     pub(crate) fn insert(&mut self, filter: &str, number: u32) {
         if u16::try_from(filter.len()).is_ok() {
-            self.trie.insert(filter, Subscriber::Rule(0), Terms { subscription_id: number, ..Terms::NONE });
+            self.trie.insert(
+                filter,
+                Subscriber::Rule(0),
+                FilterOptions { subscription_id: number, ..FilterOptions::NONE },
+            );
         }
     }
 
@@ -29,6 +33,6 @@ impl FilterSet {
     pub(crate) fn matching<'a>(&'a mut self, topic: &str) -> impl Iterator<Item = u32> + use<'a> {
         self.found.clear();
         self.trie.collect(topic, &mut self.found);
-        self.found.iter().map(|(_, terms)| terms.subscription_id)
+        self.found.iter().map(|(_, options)| options.subscription_id)
     }
 }

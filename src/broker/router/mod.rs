@@ -29,7 +29,7 @@ use tidegate_model::{GroupKey, Qos, SessionKey, SubscribeOptions, topic};
 
 use cache::Cache;
 pub(crate) use filter_set::FilterSet;
-use trie::{Inserted, Trie};
+use trie::{InsertOutcome, Trie};
 
 /// The most topics whose routes are cached.
 pub(crate) const ROUTE_CACHE_TOPICS_MAX: usize = 16_384;
@@ -75,7 +75,7 @@ impl RuleIndex {
 
 /// The combined options of all subscriptions of one sink that match a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Grant {
+pub struct RouteOptions {
     /// The highest QoS of the matching subscriptions [MQTT-3.3.4-2].
     pub qos: Qos,
     /// Whether any matching subscription has Retain As Published.
@@ -91,15 +91,15 @@ pub struct Route {
     /// The session or group that gets the messages.
     pub sink: Sink,
     /// The options for messages of other publishers.
-    pub grant: Grant,
+    pub grant: RouteOptions,
     /// The options for messages that the sink has published itself, from its subscriptions without No Local.
     /// `None` if it gets none of those [MQTT-3.8.3-3]. Meaningless for a group, which publishes nothing.
-    pub own: Option<Grant>,
+    pub own: Option<RouteOptions>,
 }
 
 /// What a subscription asks of the router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Terms {
+struct FilterOptions {
     /// The Subscription Identifier, or 0 if there is none.
     subscription_id: u32,
     qos: Qos,
@@ -107,7 +107,7 @@ struct Terms {
     retain_as_published: bool,
 }
 
-impl Terms {
+impl FilterOptions {
     /// For a filter that is no subscription.
     const NONE: Self =
         Self { subscription_id: 0, qos: Qos::AtMostOnce, no_local: false, retain_as_published: false };
@@ -119,7 +119,7 @@ pub struct Router {
     trie: Trie,
     cache: Cache,
     nowhere: Rc<[Route]>,
-    scratch: Vec<(Subscriber, Terms)>,
+    scratch: Vec<(Subscriber, FilterOptions)>,
     rules: usize,
     exclusions: BTreeMap<SessionKey, Vec<String>>,
     /// The memory of the trie.
@@ -166,7 +166,7 @@ impl Router {
     /// subscription.
     pub fn set_rules<'a>(&mut self, filters: impl Iterator<Item = &'a str>) {
         for (number, filter) in (0..RuleIndex::NONE.0).zip(filters) {
-            self.trie.insert(filter, Subscriber::Rule(number), Terms::NONE);
+            self.trie.insert(filter, Subscriber::Rule(number), FilterOptions::NONE);
             self.rules += 1;
         }
     }
@@ -181,17 +181,17 @@ impl Router {
         options: SubscribeOptions,
         subscription_id: Option<u32>,
     ) -> bool {
-        let terms = Terms {
+        let filter_options = FilterOptions {
             subscription_id: subscription_id.unwrap_or(0),
             qos: options.qos,
             no_local: options.no_local,
             retain_as_published: options.retain_as_published,
         };
-        let inserted = self.trie.insert(filter, Subscriber::Sink(sink), terms);
-        if inserted != Inserted::Same {
+        let inserted = self.trie.insert(filter, Subscriber::Sink(sink), filter_options);
+        if inserted != InsertOutcome::Same {
             self.changed(filter);
         }
-        inserted == Inserted::New
+        inserted == InsertOutcome::New
     }
 
     /// Removes the subscription that `sink` has with exactly this filter. True: there was one.
@@ -210,7 +210,9 @@ impl Router {
             self.changed(&filter);
         }
         for filter in filters {
-            if self.trie.insert(filter, Subscriber::Exclusion(session), Terms::NONE) == Inserted::New {
+            if self.trie.insert(filter, Subscriber::Exclusion(session), FilterOptions::NONE)
+                == InsertOutcome::New
+            {
                 self.exclusions.entry(session).or_default().push(filter.clone());
                 self.changed(filter);
             }
@@ -229,7 +231,7 @@ impl Router {
 
     /// As [`route`](Self::route), with the rule that decides about the topic.
     pub fn route_and_rule(&mut self, topic: &str) -> (Rc<[Route]>, RuleIndex) {
-        if !self.cache.is_of_use() {
+        if !self.cache.should_look_up() {
             return self.walk(topic);
         }
         let hash = self.cache.hash(topic);
@@ -272,7 +274,9 @@ impl Router {
 
     /// Estimated memory in bytes, the cache included.
     pub fn memory(&self) -> usize {
-        self.trie.memory() + self.cache.memory() + self.scratch.capacity() * size_of::<(Subscriber, Terms)>()
+        self.trie.memory()
+            + self.cache.memory()
+            + self.scratch.capacity() * size_of::<(Subscriber, FilterOptions)>()
     }
 
     /// Topics and bytes in the cache, for gauges.
@@ -302,40 +306,41 @@ impl Route {
 }
 
 /// One route for each sink of `found`, which is ordered by sink and holds no rules.
-fn merge(found: &[(Subscriber, Terms)]) -> Rc<[Route]> {
-    if let [(Subscriber::Sink(sink), terms)] = found {
-        return Rc::from([route_of(*sink, std::slice::from_ref(terms))]);
+fn merge(found: &[(Subscriber, FilterOptions)]) -> Rc<[Route]> {
+    if let [(Subscriber::Sink(sink), filter_options)] = found {
+        return Rc::from([route_of(*sink, std::slice::from_ref(filter_options))]);
     }
-    let of_one_sink = |subscriptions: &[(Subscriber, Terms)]| {
+    let of_one_sink = |subscriptions: &[(Subscriber, FilterOptions)]| {
         let Subscriber::Sink(sink) = subscriptions[0].0 else { return None };
-        let terms: SmallVec<[Terms; 4]> = subscriptions.iter().map(|(_, terms)| *terms).collect();
-        Some(route_of(sink, &terms))
+        let filter_options: SmallVec<[FilterOptions; 4]> =
+            subscriptions.iter().map(|(_, filter_options)| *filter_options).collect();
+        Some(route_of(sink, &filter_options))
     };
     let routes: SmallVec<[Route; 2]> =
         found.chunk_by(|(a, _), (b, _)| a == b).filter_map(of_one_sink).collect();
     Rc::from_iter(routes)
 }
 
-/// Combines the `terms` of a sink's matching subscriptions into one route.
-fn route_of(sink: Sink, terms: &[Terms]) -> Route {
-    let grant = grant_of(terms.iter());
-    let local = terms.iter().filter(|terms| !terms.no_local);
+/// Combines the `filter_options` of a sink's matching subscriptions into one route.
+fn route_of(sink: Sink, filter_options: &[FilterOptions]) -> Route {
+    let grant = grant_of(filter_options.iter());
+    let local = filter_options.iter().filter(|filter_options| !filter_options.no_local);
     let own = match local.clone().count() {
         0 => None,
-        n if n == terms.len() => Some(grant.clone()),
+        n if n == filter_options.len() => Some(grant.clone()),
         _ => Some(grant_of(local)),
     };
     Route { sink, grant, own }
 }
 
-fn grant_of<'a>(subscriptions: impl Iterator<Item = &'a Terms>) -> Grant {
-    let mut grant = Grant { qos: Qos::AtMostOnce, retain_as_published: false, subscription_ids: None };
+fn grant_of<'a>(subscriptions: impl Iterator<Item = &'a FilterOptions>) -> RouteOptions {
+    let mut grant = RouteOptions { qos: Qos::AtMostOnce, retain_as_published: false, subscription_ids: None };
     let mut ids: SmallVec<[u32; 8]> = SmallVec::new();
-    for terms in subscriptions {
-        grant.qos = grant.qos.max(terms.qos);
-        grant.retain_as_published |= terms.retain_as_published;
-        if terms.subscription_id != 0 {
-            ids.push(terms.subscription_id);
+    for filter_options in subscriptions {
+        grant.qos = grant.qos.max(filter_options.qos);
+        grant.retain_as_published |= filter_options.retain_as_published;
+        if filter_options.subscription_id != 0 {
+            ids.push(filter_options.subscription_id);
         }
     }
     ids.sort_unstable();

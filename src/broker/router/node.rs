@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use super::{Subscriber, Terms, heap_bytes};
+use super::{FilterOptions, Subscriber, heap_bytes};
 
 /// The number of a node.
 pub(super) type NodeId = u32;
@@ -17,9 +17,9 @@ const INLINE_TEXT: usize = 24;
 pub(super) enum Subscribers {
     #[default]
     None,
-    One(Subscriber, Terms),
+    One(Subscriber, FilterOptions),
     #[expect(clippy::box_collection, reason = "the box keeps a node, of which there are many, small")]
-    Many(Box<BTreeMap<Subscriber, Terms>>),
+    Many(Box<BTreeMap<Subscriber, FilterOptions>>),
 }
 
 /// One level of one or more filters, plus the remaining levels if only one filter continues. A node fills one
@@ -32,7 +32,7 @@ pub(super) struct Node {
     children: u32,
     /// Length of the level.
     level: u16,
-    pub(super) kinds: Kinds,
+    pub(super) kinds: ChildKinds,
     pub(super) subscribers: Subscribers,
     /// The level and, behind a slash, the tail.
     text: SmallVec<[u8; INLINE_TEXT]>,
@@ -43,9 +43,9 @@ const _: () = assert!(size_of::<Node>() == 64, "a node is a line");
 /// A bit set of the children that a node may have: `+`, `#`, and fourteen hash buckets of names. A clear bit
 /// proves that there is no such child.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Kinds(u16);
+pub(super) struct ChildKinds(u16);
 
-impl Kinds {
+impl ChildKinds {
     pub(super) const PLUS: Self = Self(1);
     pub(super) const HASH: Self = Self(2);
     const NAMES: u64 = 14;
@@ -69,7 +69,15 @@ impl Node {
     pub(super) fn new(id: NodeId, parent: NodeId, text: &[u8], level: usize) -> Self {
         let level = u16::try_from(level).expect("a filter has at most 65,535 bytes");
         let text = SmallVec::from_slice(text);
-        Self { id, parent, children: 0, level, kinds: Kinds::default(), subscribers: Subscribers::None, text }
+        Self {
+            id,
+            parent,
+            children: 0,
+            level,
+            kinds: ChildKinds::default(),
+            subscribers: Subscribers::None,
+            text,
+        }
     }
 
     /// The text of the node's own level.
@@ -89,18 +97,18 @@ impl Node {
         Some((tail, std::mem::take(&mut self.subscribers)))
     }
 
-    pub(super) fn gain_child(&mut self, kind: Kinds) {
+    pub(super) fn gain_child(&mut self, kind: ChildKinds) {
         self.children += 1;
         self.kinds.0 |= kind.0;
     }
 
     /// Counts a removed child. Other names may share its bucket, so the bits of names stay set until no child
     /// is left.
-    pub(super) fn lose_child(&mut self, kind: Kinds) {
+    pub(super) fn lose_child(&mut self, kind: ChildKinds) {
         self.children -= 1;
         if self.children == 0 {
-            self.kinds = Kinds::default();
-        } else if kind == Kinds::PLUS || kind == Kinds::HASH {
+            self.kinds = ChildKinds::default();
+        } else if kind == ChildKinds::PLUS || kind == ChildKinds::HASH {
             self.kinds.0 &= !kind.0;
         }
     }
@@ -122,19 +130,19 @@ impl Node {
 }
 
 impl Subscribers {
-    pub(super) fn insert(&mut self, sink: Subscriber, terms: Terms) -> Option<Terms> {
+    pub(super) fn insert(&mut self, sink: Subscriber, options: FilterOptions) -> Option<FilterOptions> {
         match self {
             Self::None => {
-                *self = Self::One(sink, terms);
+                *self = Self::One(sink, options);
                 None
             }
-            Self::One(present, old) if *present == sink => Some(std::mem::replace(old, terms)),
+            Self::One(present, old) if *present == sink => Some(std::mem::replace(old, options)),
             Self::One(other, others) => {
-                let both = BTreeMap::from([(*other, *others), (sink, terms)]);
+                let both = BTreeMap::from([(*other, *others), (sink, options)]);
                 *self = Self::Many(Box::new(both));
                 None
             }
-            Self::Many(map) => map.insert(sink, terms),
+            Self::Many(map) => map.insert(sink, options),
         }
     }
 
@@ -147,9 +155,9 @@ impl Subscribers {
             Self::Many(map) => {
                 let removed = map.remove(&sink).is_some();
                 if map.len() == 1
-                    && let Some((last, terms)) = map.pop_first()
+                    && let Some((last, options)) = map.pop_first()
                 {
-                    *self = Self::One(last, terms);
+                    *self = Self::One(last, options);
                 }
                 removed
             }
@@ -157,11 +165,11 @@ impl Subscribers {
         }
     }
 
-    pub(super) fn append_to(&self, found: &mut Vec<(Subscriber, Terms)>) {
+    pub(super) fn append_to(&self, found: &mut Vec<(Subscriber, FilterOptions)>) {
         match self {
             Self::None => {}
-            Self::One(sink, terms) => found.push((*sink, *terms)),
-            Self::Many(map) => found.extend(map.iter().map(|(sink, terms)| (*sink, *terms))),
+            Self::One(sink, options) => found.push((*sink, *options)),
+            Self::Many(map) => found.extend(map.iter().map(|(sink, options)| (*sink, *options))),
         }
     }
 
@@ -171,8 +179,9 @@ impl Subscribers {
         const LEAF_FILL: usize = 5;
         match self {
             Self::Many(map) => {
-                let leaf = heap_bytes(LEAF_PLACES * size_of::<(Subscriber, Terms)>() + 16);
-                heap_bytes(size_of::<BTreeMap<Subscriber, Terms>>()) + map.len().div_ceil(LEAF_FILL) * leaf
+                let leaf = heap_bytes(LEAF_PLACES * size_of::<(Subscriber, FilterOptions)>() + 16);
+                heap_bytes(size_of::<BTreeMap<Subscriber, FilterOptions>>())
+                    + map.len().div_ceil(LEAF_FILL) * leaf
             }
             _ => 0,
         }

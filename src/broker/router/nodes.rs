@@ -8,7 +8,7 @@ use super::node::{Node, NodeId};
 
 /// What a node is found by.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Key<'a> {
+pub(super) struct NodeKey<'a> {
     pub(super) parent: NodeId,
     pub(super) level: &'a [u8],
 }
@@ -43,16 +43,16 @@ impl Nodes {
         2 * self.memory().max(2 * nodes * size_of::<Node>())
     }
 
-    pub(super) fn hash(&self, key: Key<'_>) -> u64 {
+    pub(super) fn hash(&self, key: NodeKey<'_>) -> u64 {
         self.hasher.hash_one((key.parent, key.level))
     }
 
     /// The node with this key, whose hash is known already.
-    pub(super) fn get(&self, hash: u64, key: Key<'_>) -> Option<&Node> {
+    pub(super) fn get(&self, hash: u64, key: NodeKey<'_>) -> Option<&Node> {
         self.table.find(hash, |node| node.has(key))
     }
 
-    pub(super) fn get_mut(&mut self, key: Key<'_>) -> Option<&mut Node> {
+    pub(super) fn get_mut(&mut self, key: NodeKey<'_>) -> Option<&mut Node> {
         let hash = self.hash(key);
         self.table.find_mut(hash, |node| node.has(key))
     }
@@ -65,7 +65,7 @@ impl Nodes {
         self.table.insert_unique(hash, node, rehash);
     }
 
-    pub(super) fn remove(&mut self, key: Key<'_>) -> Option<Node> {
+    pub(super) fn remove(&mut self, key: NodeKey<'_>) -> Option<Node> {
         let hash = self.hash(key);
         let (node, _) = self.table.find_entry(hash, |node| node.has(key)).ok()?.remove();
         Some(node)
@@ -78,11 +78,11 @@ impl Nodes {
 }
 
 impl Node {
-    fn key(&self) -> Key<'_> {
-        Key { parent: self.parent, level: self.name() }
+    fn key(&self) -> NodeKey<'_> {
+        NodeKey { parent: self.parent, level: self.name() }
     }
 
-    fn has(&self, key: Key<'_>) -> bool {
+    fn has(&self, key: NodeKey<'_>) -> bool {
         self.parent == key.parent && self.name() == key.level
     }
 }

@@ -72,7 +72,7 @@ impl Model {
         sinks.into_iter().filter_map(route).collect()
     }
 
-    fn grant(&self, topic: &str, sink: Sink, with_no_local: bool) -> Option<Grant> {
+    fn grant(&self, topic: &str, sink: Sink, with_no_local: bool) -> Option<RouteOptions> {
         let hits: Vec<_> = self
             .0
             .iter()
@@ -84,7 +84,7 @@ impl Model {
             .collect();
         let mut ids: Vec<u32> = hits.iter().filter_map(|hit| hit.3).collect();
         ids.sort();
-        Some(Grant {
+        Some(RouteOptions {
             qos: hits.iter().map(|hit| hit.2.qos).max()?,
             retain_as_published: hits.iter().any(|hit| hit.2.retain_as_published),
             subscription_ids: (!ids.is_empty()).then(|| ids.into()),

@@ -11,9 +11,9 @@
 
 use smallvec::SmallVec;
 
-use super::node::{Kinds, Node, NodeId, Subscribers};
-use super::nodes::{Key, Nodes};
-use super::{Subscriber, Terms};
+use super::node::{ChildKinds, Node, NodeId, Subscribers};
+use super::nodes::{NodeKey, Nodes};
+use super::{FilterOptions, Subscriber};
 
 const ROOT: NodeId = 0;
 
@@ -24,11 +24,11 @@ const INLINE_LEVELS: usize = 16;
 type Visit<'a> = (&'a Node, Option<&'a [u8]>);
 
 /// The keys of the nodes on the way to a node, without the root.
-type Path<'a> = SmallVec<[Key<'a>; INLINE_LEVELS]>;
+type Path<'a> = SmallVec<[NodeKey<'a>; INLINE_LEVELS]>;
 
 /// What [`Trie::insert`] did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Inserted {
+pub(super) enum InsertOutcome {
     /// The subscription is new.
     New,
     /// The subscription existed with other options.
@@ -77,20 +77,20 @@ impl Trie {
         self.nodes.growth(filter.split('/').count() + 1) + 2 * filter.len() + SUBSCRIBERS_BYTES
     }
 
-    pub(super) fn insert(&mut self, filter: &str, sink: Subscriber, terms: Terms) -> Inserted {
+    pub(super) fn insert(&mut self, filter: &str, sink: Subscriber, options: FilterOptions) -> InsertOutcome {
         let key = self.find_or_add(filter.as_bytes());
         let node = self.node_mut(Some(key));
         let before = node.subscribers.memory();
-        let old = node.subscribers.insert(sink, terms);
+        let old = node.subscribers.insert(sink, options);
         let after = node.subscribers.memory();
         self.heap = self.heap + after - before;
         match old {
             None => {
                 self.subscriptions += 1;
-                Inserted::New
+                InsertOutcome::New
             }
-            Some(old) if old == terms => Inserted::Same,
-            Some(_) => Inserted::Replaced,
+            Some(old) if old == options => InsertOutcome::Same,
+            Some(_) => InsertOutcome::Replaced,
         }
     }
 
@@ -111,7 +111,7 @@ impl Trie {
 
     /// Appends every subscription that matches `topic`, in no particular order; a sink once for each of its
     /// filters.
-    pub(super) fn collect(&self, topic: &str, found: &mut Vec<(Subscriber, Terms)>) {
+    pub(super) fn collect(&self, topic: &str, found: &mut Vec<(Subscriber, FilterOptions)>) {
         // Wildcards at the first level do not match names like $SYS [MQTT-4.7.2-1].
         let reserved = topic.starts_with('$');
         let mut stack: SmallVec<[Visit<'_>; INLINE_LEVELS]> = SmallVec::new();
@@ -125,7 +125,7 @@ impl Trie {
             }
             let wildcards = node.id != ROOT || !reserved;
             if wildcards
-                && node.kinds.has(Kinds::HASH)
+                && node.kinds.has(ChildKinds::HASH)
                 && let Some(all) = self.child(node, b"#")
             {
                 all.subscribers.append_to(found);
@@ -136,7 +136,7 @@ impl Trie {
             };
             let (level, after) = split(rest);
             if wildcards
-                && node.kinds.has(Kinds::PLUS)
+                && node.kinds.has(ChildKinds::PLUS)
                 && let Some(any) = self.child(node, b"+")
             {
                 stack.push((any, after));
@@ -167,7 +167,7 @@ impl Trie {
             }
             assert_eq!(stack.len() - before, node.children());
             assert!(node.tail().is_none() || stack.len() == before, "a tail is all that follows");
-            for (kind, level) in [(Kinds::PLUS, b"+"), (Kinds::HASH, b"#")] {
+            for (kind, level) in [(ChildKinds::PLUS, b"+"), (ChildKinds::HASH, b"#")] {
                 assert_eq!(node.kinds.has(kind), self.child(node, level).is_some());
             }
         }
@@ -184,7 +184,7 @@ impl Trie {
     }
 
     /// The node with this key, or the root.
-    fn node_mut(&mut self, key: Option<Key<'_>>) -> &mut Node {
+    fn node_mut(&mut self, key: Option<NodeKey<'_>>) -> &mut Node {
         match key.and_then(|key| self.nodes.get_mut(key)) {
             Some(node) => node,
             None => &mut self.root,
@@ -192,9 +192,9 @@ impl Trie {
     }
 
     fn child(&self, above: &Node, level: &[u8]) -> Option<&Node> {
-        let key = Key { parent: above.id, level };
+        let key = NodeKey { parent: above.id, level };
         let hash = self.nodes.hash(key);
-        if above.kinds.has(Kinds::of(level, hash)) { self.nodes.get(hash, key) } else { None }
+        if above.kinds.has(ChildKinds::of(level, hash)) { self.nodes.get(hash, key) } else { None }
     }
 
     /// The way to the node that `filter` ends at.
@@ -204,7 +204,7 @@ impl Trie {
         let mut path = Path::new();
         loop {
             let (level, after) = split(rest);
-            path.push(Key { parent: node.id, level });
+            path.push(NodeKey { parent: node.id, level });
             node = self.child(node, level)?;
             match (node.tail(), after) {
                 (tail, after) if tail == after => return Some(path),
@@ -214,13 +214,13 @@ impl Trie {
         }
     }
 
-    fn find_or_add<'a>(&mut self, filter: &'a [u8]) -> Key<'a> {
+    fn find_or_add<'a>(&mut self, filter: &'a [u8]) -> NodeKey<'a> {
         let mut above = None;
         let mut parent = ROOT;
         let mut rest = filter;
         loop {
             let (level, after) = split(rest);
-            let key = Key { parent, level };
+            let key = NodeKey { parent, level };
             let Some(child) = self.nodes.get(self.nodes.hash(key), key) else {
                 self.add(above, rest, Subscribers::None);
                 return key;
@@ -238,7 +238,7 @@ impl Trie {
     }
 
     /// A node's tail becomes a child of its own, which takes the subscribers with it.
-    fn push_tail_down(&mut self, key: Key<'_>) {
+    fn push_tail_down(&mut self, key: NodeKey<'_>) {
         let node = self.node_mut(Some(key));
         let before = node.heap();
         if let Some((tail, subscribers)) = node.take_tail() {
@@ -249,14 +249,14 @@ impl Trie {
     }
 
     /// A new child for the first level of `text`, with the others as its tail.
-    fn add(&mut self, above: Option<Key<'_>>, text: &[u8], subscribers: Subscribers) {
+    fn add(&mut self, above: Option<NodeKey<'_>>, text: &[u8], subscribers: Subscribers) {
         let id = self.free.pop().unwrap_or_else(|| {
             self.last = self.last.checked_add(1).expect("memory ends before 32-bit numbers do");
             self.last
         });
         let (level, _) = split(text);
         let parent = self.node_mut(above).id;
-        let kind = Kinds::of(level, self.nodes.hash(Key { parent, level }));
+        let kind = ChildKinds::of(level, self.nodes.hash(NodeKey { parent, level }));
         self.node_mut(above).gain_child(kind);
         let mut node = Node::new(id, parent, text, level.len());
         node.subscribers = subscribers;
@@ -272,7 +272,7 @@ impl Trie {
         {
             self.heap -= node.heap();
             self.free.push(node.id);
-            let kind = Kinds::of(key.level, self.nodes.hash(key));
+            let kind = ChildKinds::of(key.level, self.nodes.hash(key));
             self.node_mut(path.last().copied()).lose_child(kind);
         }
         if self.subscriptions == 0 {

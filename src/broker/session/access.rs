@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tidegate_access::{Identity, Method, Rights, RuleSet};
+use tidegate_access::{AuthMethod, Identity, Rights, RuleSet};
 use tidegate_model::GroupKey;
-use tidegate_model::link::is_own_state;
-use tidegate_model::storage::Space;
+use tidegate_model::bridge::is_own_state;
+use tidegate_model::storage::RowSpace;
 
-use super::rows::Owner;
+use super::rows::SessionOwner;
 use super::{Session, owner_rows};
 use crate::journal::Journal;
 
@@ -46,8 +46,11 @@ impl Session {
     }
 
     /// The user who owns the session, as its row stores it.
-    pub(crate) fn owner(&self) -> Option<Owner> {
-        Some(Owner { user: self.user()?.clone(), by_token: self.identity()?.method == Method::Token })
+    pub(crate) fn owner(&self) -> Option<SessionOwner> {
+        Some(SessionOwner {
+            user: self.user()?.clone(),
+            by_token: self.identity()?.method == AuthMethod::Token,
+        })
     }
 
     /// Stores or deletes the row which says that the session's owner has logged in by password.
@@ -55,9 +58,9 @@ impl Session {
         let Some(Identity { user: Some(user), method, .. }) = self.identity() else { return };
         let key = owner_rows::password_key(&self.client_id);
         if method.has_password() {
-            journal.put(Space::Broker, key, owner_rows::user_row(user));
+            journal.put(RowSpace::Broker, key, owner_rows::user_row(user));
         } else {
-            journal.delete(Space::Broker, key);
+            journal.delete(RowSpace::Broker, key);
         }
     }
 
@@ -66,19 +69,19 @@ impl Session {
         if let Some(access) = &mut self.access
             && access.identity.user.as_ref() == Some(user)
         {
-            access.identity.method = Method::Password;
+            access.identity.method = AuthMethod::Password;
             return true;
         }
         false
     }
 
     /// Restores the client's identity from the stored owner and the name of its last listener.
-    pub(super) fn restore_identity(&mut self, owner: Option<Owner>, listener: Option<Arc<str>>) {
+    pub(super) fn restore_identity(&mut self, owner: Option<SessionOwner>, listener: Option<Arc<str>>) {
         let (user, method) = match owner {
-            Some(Owner { user, by_token: true }) => (Some(user), Method::Token),
+            Some(SessionOwner { user, by_token: true }) => (Some(user), AuthMethod::Token),
             // Assume a certificate, whose user need not be listed anywhere. A separate row marks a password login.
-            Some(Owner { user, by_token: false }) => (Some(user), Method::Certificate),
-            None if listener.is_some() => (None, Method::Anonymous),
+            Some(SessionOwner { user, by_token: false }) => (Some(user), AuthMethod::Certificate),
+            None if listener.is_some() => (None, AuthMethod::Anonymous),
             None => return,
         };
         let identity = Identity { user, method, listener, ..Identity::default() };
@@ -160,14 +163,14 @@ pub(crate) struct WillOwner {
     /// The user name. `None` for an anonymous client.
     pub user: Option<Arc<str>>,
     /// How the client has logged in, which affects its rights beside the ACL.
-    pub proof: Proof,
+    pub proof: LoginProof,
     /// The name of the listener that the client has used.
     pub listener: Option<Arc<str>>,
 }
 
 /// How the owner of a will had logged in.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Proof {
+pub(crate) enum LoginProof {
     /// Anonymously, by a certificate, or by a token without rules.
     #[default]
     Other,
@@ -181,9 +184,9 @@ impl WillOwner {
     /// The owner of the will of a client with this identity.
     pub(crate) fn of(identity: &Identity) -> Self {
         let proof = match (&identity.rules, identity.method) {
-            (Some(rules), _) => Proof::TokenRules(Some(Arc::clone(rules))),
-            (None, method) if method.has_password() => Proof::Password,
-            (None, _) => Proof::Other,
+            (Some(rules), _) => LoginProof::TokenRules(Some(Arc::clone(rules))),
+            (None, method) if method.has_password() => LoginProof::Password,
+            (None, _) => LoginProof::Other,
         };
         Self { user: identity.user.clone(), proof, listener: identity.listener.clone() }
     }

@@ -13,7 +13,7 @@ const SERVED_QUEUES_MAX: usize = 256;
 
 /// The state that ends with the connection.
 #[derive(Debug, Default)]
-pub(super) struct Consumers {
+pub(super) struct ConnectionConsumers {
     /// The named queue of each consumer.
     groups: BTreeMap<ConsumerId, GroupKey>,
     served: ServedQueues,
@@ -91,14 +91,14 @@ impl Session {
     }
 
     /// Records that the client has acknowledged the delivery `number` of the named queue `queue`.
-    pub(crate) fn note_served(&mut self, queue: QueueRef, number: u64) {
+    pub(crate) fn record_served(&mut self, queue: QueueRef, number: u64) {
         let served = self.consumers.get_or_insert_default().served.entry(queue);
         served.acknowledged = served.acknowledged.max(Some(number));
         served.rejected = None;
     }
 
     /// Records the NACK of the delivery `number` of a named queue with a `redelivery_delay`.
-    pub(crate) fn note_rejected(&mut self, queue: QueueRef, number: u64) {
+    pub(crate) fn record_rejected(&mut self, queue: QueueRef, number: u64) {
         self.consumers.get_or_insert_default().served.entry(queue).rejected = Some(number);
     }
 

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use tidegate_model::{Delivery, DeliveryId, DeliveryOptions, Qos, Wall};
 
 use super::Session;
-use super::inflight::{Awaits, Slot};
+use super::in_flight::{AwaitedAck, DeliverySlot};
 use crate::journal::CommitPoint;
 use crate::queue::QueueRef;
 
@@ -19,7 +19,7 @@ use crate::queue::QueueRef;
 const COPIES_MAX: usize = 16;
 
 /// What the subscriptions with one identifier ask for.
-struct Terms {
+struct CopyOptions {
     id: u32,
     qos: Qos,
     retain_as_published: bool,
@@ -34,7 +34,7 @@ impl Session {
             return true;
         }
         let copies = ids.len().min(COPIES_MAX);
-        let in_flight = usize::from(self.inflight.count());
+        let in_flight = usize::from(self.in_flight.count());
         in_flight == 0 || in_flight + copies <= usize::from(self.window.size())
     }
 
@@ -45,33 +45,33 @@ impl Session {
         let Some(ids) = last.subscription_ids.as_deref().filter(|ids| ids.len() > 1) else {
             return Vec::new();
         };
-        let mut further = self.terms_of(ids, last);
+        let mut further = self.copy_options_of(ids, last);
         let rest = further.drain((further.len() - 1).min(COPIES_MAX - 1)..);
-        let rest: SmallVec<[Terms; 1]> = rest.collect();
-        let queue = last.id.and_then(|id| self.inflight.get(id)).map(|slot| slot.queue);
-        let copy = |terms: Terms| {
+        let rest: SmallVec<[CopyOptions; 1]> = rest.collect();
+        let queue = last.id.and_then(|id| self.in_flight.get(id)).map(|slot| slot.queue);
+        let copy = |options: CopyOptions| {
             let id = match queue {
-                Some(queue) if terms.qos != Qos::AtMostOnce => self.track_copy(queue),
+                Some(queue) if options.qos != Qos::AtMostOnce => self.track_copy(queue),
                 _ => None,
             };
             Delivery {
                 id,
                 qos: if id.is_some() { Qos::AtLeastOnce } else { Qos::AtMostOnce },
-                retain: last.retain && terms.retain_as_published,
+                retain: last.retain && options.retain_as_published,
                 duplicate: last.duplicate && id.is_some(),
-                subscription_ids: Some([terms.id].into()),
+                subscription_ids: Some([options.id].into()),
                 ..last.clone()
             }
         };
         let copies = further.into_iter().map(copy).collect();
-        last.retain &= rest.iter().any(|terms| terms.retain_as_published);
-        last.subscription_ids = Some(rest.iter().map(|terms| terms.id).collect());
+        last.retain &= rest.iter().any(|options| options.retain_as_published);
+        last.subscription_ids = Some(rest.iter().map(|options| options.id).collect());
         copies
     }
 
     /// The options of each of the ascending `ids` once, the highest QoS last. A subscription that has ended since
     /// the message was queued has those of the delivery.
-    fn terms_of(&self, ids: &[u32], delivery: &Delivery) -> SmallVec<[Terms; 4]> {
+    fn copy_options_of(&self, ids: &[u32], delivery: &Delivery) -> SmallVec<[CopyOptions; 4]> {
         let mut ids: SmallVec<[u32; 4]> = ids.into();
         ids.dedup();
         let mut found: SmallVec<[Option<(Qos, bool)>; 4]> = SmallVec::from_elem(None, ids.len());
@@ -82,11 +82,11 @@ impl Session {
                 *retains |= subscription.options.retain_as_published;
             }
         }
-        let terms = |(id, found): (u32, Option<(Qos, bool)>)| {
+        let options = |(id, found): (u32, Option<(Qos, bool)>)| {
             let (qos, retain_as_published) = found.unwrap_or((delivery.qos, true));
-            Terms { id, qos, retain_as_published }
+            CopyOptions { id, qos, retain_as_published }
         };
-        let mut all: SmallVec<[Terms; 4]> = ids.into_iter().zip(found).map(terms).collect();
+        let mut all: SmallVec<[CopyOptions; 4]> = ids.into_iter().zip(found).map(options).collect();
         if let Some(highest) = (0..all.len()).max_by_key(|at| all[*at].qos) {
             all[highest..].rotate_left(1);
         }
@@ -95,13 +95,13 @@ impl Session {
 
     /// Puts a further copy in flight. `None`: the window is too small for it, and it goes with QoS 0.
     fn track_copy(&mut self, queue: QueueRef) -> Option<DeliveryId> {
-        if self.inflight.count() >= self.window.size() || !self.inflight.has_slot() {
+        if self.in_flight.count() >= self.window.size() || !self.in_flight.has_slot() {
             return None;
         }
-        let id = self.inflight.next_id()?;
-        self.inflight.insert(Slot {
+        let id = self.in_flight.next_id()?;
+        self.in_flight.insert(DeliverySlot {
             id,
-            stage: Awaits::AckOfCopy,
+            stage: AwaitedAck::AckOfCopy,
             has_row: false,
             size: 0,
             published: Wall(0),
@@ -116,9 +116,9 @@ impl Session {
     /// Stops sending further copies on this connection, and forgets those in flight.
     pub(crate) fn forget_copies(&mut self) {
         if std::mem::take(&mut self.gets_copies) {
-            let copies = self.inflight.iter().filter(|slot| slot.stage == Awaits::AckOfCopy);
+            let copies = self.in_flight.iter().filter(|slot| slot.stage == AwaitedAck::AckOfCopy);
             for id in copies.map(|slot| slot.id).collect::<Vec<_>>() {
-                self.inflight.remove(id);
+                self.in_flight.remove(id);
             }
         }
     }

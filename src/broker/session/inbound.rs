@@ -10,7 +10,7 @@ use crate::journal::{CommitPoint, Journal, OpIndex};
 
 /// A message that was received and not released.
 #[derive(Clone, Copy, Debug)]
-pub struct Received {
+pub struct UnreleasedMessage {
     /// The commit point from which a repeated PUBLISH may be acknowledged.
     at: CommitPoint,
     /// The position of the row in the journal, if the message was acknowledged before that row was durable.
@@ -21,19 +21,19 @@ pub struct Received {
 
 /// The set of identifiers received and unreleased.
 #[derive(Debug)]
-pub struct Inbound {
+pub struct UnreleasedMessages {
     /// `None`: nothing was received; most sessions never get a QoS 2 message.
-    tags: Option<Box<HashMap<ReplyTag, Received>>>,
+    tags: Option<Box<HashMap<ReplyTag, UnreleasedMessage>>>,
     charge: Charge,
 }
 
 /// The bytes charged for a table of `capacity` identifiers, including their entries in the connection's
 /// table.
 fn table_bytes(capacity: usize) -> usize {
-    128 + capacity * (size_of::<(ReplyTag, Received)>() * 8 / 7 + 16)
+    128 + capacity * (size_of::<(ReplyTag, UnreleasedMessage)>() * 8 / 7 + 16)
 }
 
-impl Inbound {
+impl UnreleasedMessages {
     /// An empty set that counts against `pool`.
     pub fn new(pool: &Pool) -> Self {
         Self { tags: None, charge: pool.charge() }
@@ -45,7 +45,7 @@ impl Inbound {
         len < capacity || self.charge.pool().has_fair_room(table_bytes(2 * len + 4))
     }
 
-    fn put(&mut self, tag: ReplyTag, received: Received) {
+    fn put(&mut self, tag: ReplyTag, received: UnreleasedMessage) {
         let tags = self.tags.get_or_insert_default();
         tags.insert(tag, received);
         // Never lower the charge here: removals reduce the map's reported capacity for a while, but free no memory.
@@ -59,17 +59,17 @@ impl Inbound {
 
     /// Remembers the message `tag`, which is durable at the commit point `at`.
     pub fn insert(&mut self, tag: ReplyTag, at: CommitPoint) {
-        self.put(tag, Received { at, row: None, is_written: true });
+        self.put(tag, UnreleasedMessage { at, row: None, is_written: true });
     }
 
     /// Remembers the message `tag`, which is acknowledged before its `row` is durable. Without `is_written`
     /// it has no row.
     pub(crate) fn insert_early(&mut self, tag: ReplyTag, row: Option<OpIndex>, is_written: bool) {
-        self.put(tag, Received { at: CommitPoint::PAST, row, is_written });
+        self.put(tag, UnreleasedMessage { at: CommitPoint::PAST, row, is_written });
     }
 
     /// Forgets the message `tag`. Returns `None` if it was unknown.
-    pub fn release(&mut self, tag: ReplyTag) -> Option<Received> {
+    pub fn release(&mut self, tag: ReplyTag) -> Option<UnreleasedMessage> {
         let tags = self.tags.as_mut()?;
         let known = tags.remove(&tag);
         let may_idle =

@@ -3,14 +3,14 @@
 use tidegate_model::{Delivery, DeliveryOptions, Message, Qos, Seq, Wall};
 
 use super::Session;
-use super::inflight::{Awaits, RedeliveryCopy, Slot};
+use super::in_flight::{AwaitedAck, DeliverySlot, RedeliveryCopy};
 use crate::journal::{CommitPoint, Journal};
 use crate::queue::QueueRef;
 use crate::queue::oldest::is_marked_as_copy;
 
 /// A message on its way from a queue to a client.
 #[derive(Debug)]
-pub(crate) struct Outgoing<'a> {
+pub(crate) struct OutgoingMessage<'a> {
     pub(crate) queue: QueueRef,
     pub(crate) seq: Seq,
     pub(crate) message: &'a Message,
@@ -21,7 +21,7 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) after: CommitPoint,
 }
 
-impl Outgoing<'_> {
+impl OutgoingMessage<'_> {
     /// Gives the message a packet identifier and a slot in `session`. Returns the delivery, and when it may
     /// be sent.
     #[inline(always)]
@@ -47,10 +47,10 @@ impl Outgoing<'_> {
         let own = redelivery_copy.is_none() && queue.key == session.queue;
         let id = match &resent {
             Some(slot) => slot.id,
-            None if own => session.inflight.id_for(seq).expect("the window leaves identifiers free"),
-            None => session.inflight.next_id().expect("the window leaves identifiers free"),
+            None if own => session.in_flight.id_for(seq).expect("the window leaves identifiers free"),
+            None => session.in_flight.next_id().expect("the window leaves identifiers free"),
         };
-        let stage = if qos == Qos::ExactlyOnce { Awaits::Received } else { Awaits::Ack };
+        let stage = if qos == Qos::ExactlyOnce { AwaitedAck::Received } else { AwaitedAck::Ack };
         let has_row = qos == Qos::ExactlyOnce && session.is_durable();
         if has_row {
             if !resent.as_ref().is_some_and(|slot| slot.has_row) {
@@ -69,7 +69,7 @@ impl Outgoing<'_> {
             "I8: a QoS 2 delivery waits until its new row is durable"
         );
         let size = message.size();
-        session.inflight.insert(Slot {
+        session.in_flight.insert(DeliverySlot {
             id,
             stage,
             has_row,

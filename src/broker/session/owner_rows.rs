@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use super::access::{Proof, WillOwner};
+use super::access::{LoginProof, WillOwner};
 use super::rows::take_listener;
 
 const VERSION: u8 = 1;
@@ -37,9 +37,9 @@ pub(crate) fn will_key(client_id: &str) -> Box<[u8]> {
 /// Encodes the owner of a will. `None` for an anonymous client of an unnamed listener, which needs no row.
 pub(crate) fn will_row(owner: &WillOwner) -> Option<Box<[u8]>> {
     let proof = match owner.proof {
-        Proof::Other => 0,
-        Proof::Password => 1,
-        Proof::TokenRules(_) => 2,
+        LoginProof::Other => 0,
+        LoginProof::Password => 1,
+        LoginProof::TokenRules(_) => 2,
     };
     let user = owner.user.as_deref().map(str::as_bytes);
     let row = match &owner.listener {
@@ -57,9 +57,9 @@ pub(crate) fn read_will<'a>(key: &'a [u8], value: &[u8]) -> Option<(&'a str, Wil
     let listener = (*version == WITH_LISTENER).then(|| take_listener(&mut rest)).transpose().ok()?;
     let user = std::str::from_utf8(rest).ok()?;
     let proof = match proof {
-        1 => Proof::Password,
-        2 => Proof::TokenRules(None),
-        _ => Proof::Other,
+        1 => LoginProof::Password,
+        2 => LoginProof::TokenRules(None),
+        _ => LoginProof::Other,
     };
     Some((client_id, WillOwner { user: (!user.is_empty()).then(|| user.into()), proof, listener }))
 }

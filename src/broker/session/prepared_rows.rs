@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{DeliveryOptions, Message, QueueId, Seq, Wall};
 
-use super::inflight::RedeliveryCopy;
+use super::in_flight::RedeliveryCopy;
 use super::rows::BadRow;
 
 const VERSION: u8 = 1;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{DeliveryId, QueueKey, ReplyTag, Seq, Wall};
 
 use super::Session;
-use super::inflight::{Awaits, Slot};
+use super::in_flight::{AwaitedAck, DeliverySlot};
 use super::rows::{SessionRow, qos2_key};
 use crate::journal::{CommitPoint, Journal};
 use crate::pools::Pools;
@@ -57,15 +57,15 @@ impl Session {
     pub(crate) fn restore_outbound(
         &mut self,
         id: DeliveryId,
-        stage: Awaits,
+        stage: AwaitedAck,
         seq: Seq,
         queues: &Queues,
         journal: &mut Journal,
     ) {
         let queue = &queues[self.queue];
         let is_queued = queue.spilled_from() <= seq && seq < queue.tail();
-        let lacks_message = stage == Awaits::Resend && !is_queued;
-        let slot = Slot {
+        let lacks_message = stage == AwaitedAck::Resend && !is_queued;
+        let slot = DeliverySlot {
             id,
             stage,
             has_row: true,
@@ -76,11 +76,11 @@ impl Session {
             stored_at: CommitPoint::PAST,
             redelivery_copy: None,
         };
-        if lacks_message || !self.inflight.restore(slot) {
+        if lacks_message || !self.in_flight.restore(slot) {
             if let Some(number) = self.number {
-                journal.delete_leftover(Space::OutboundQos2, qos2_key(number, id.get()));
+                journal.delete_leftover(RowSpace::OutboundQos2, qos2_key(number, id.get()));
             }
-        } else if stage == Awaits::Resend {
+        } else if stage == AwaitedAck::Resend {
             self.resend.insert(seq, id);
         }
     }

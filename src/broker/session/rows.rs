@@ -30,7 +30,7 @@ use tidegate_model::{
     DeliveryId, Message, MessageHead, Qos, QueueId, ReplyTag, Seq, SessionExpiry, SubscribeOptions, Wall,
 };
 
-use super::inflight::Awaits;
+use super::in_flight::AwaitedAck;
 
 /// A stored row that does not decode. The text names the part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,14 +61,14 @@ pub(crate) struct SessionRow {
     /// Messages below this sequence number have been sent at least once. Meaningless if `connected` is set.
     pub sent_below: Seq,
     /// `None` for the session of an anonymous client.
-    pub owner: Option<Owner>,
+    pub owner: Option<SessionOwner>,
     /// The name of the listener that the client used last.
     pub listener: Option<Arc<str>>,
 }
 
 /// The user that a session belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct SessionOwner {
     pub user: Arc<str>,
     /// Whether the user has logged in with a token.
     pub by_token: bool,
@@ -133,14 +133,14 @@ pub(super) fn take_listener(input: &mut &[u8]) -> Result<Arc<str>, BadRow> {
 }
 
 /// Decodes the owner at the end of a session's row. `kind` comes from the row's flags.
-fn take_owner(kind: u8, name: &[u8]) -> Result<Option<Owner>, BadRow> {
+fn take_owner(kind: u8, name: &[u8]) -> Result<Option<SessionOwner>, BadRow> {
     match kind {
         0 => return Ok(None),
         1..=2 => {}
         _ => return Err(BadRow("session's owner")),
     }
     let user = std::str::from_utf8(name).map_err(|_| BadRow("session's owner"))?;
-    Ok(Some(Owner { user: user.into(), by_token: kind == 2 }))
+    Ok(Some(SessionOwner { user: user.into(), by_token: kind == 2 }))
 }
 
 /// A subscription's options as they are stored.
@@ -221,9 +221,9 @@ pub(crate) fn encode_inbound() -> Box<[u8]> {
 }
 
 /// The value of an outbound QoS 2 state.
-pub(crate) fn encode_outbound(stage: Awaits, seq: Seq) -> Box<[u8]> {
+pub(crate) fn encode_outbound(stage: AwaitedAck, seq: Seq) -> Box<[u8]> {
     let mut out = Vec::with_capacity(1 + varint_len(seq));
-    out.push(if stage == Awaits::Completed { 2 } else { 1 });
+    out.push(if stage == AwaitedAck::Completed { 2 } else { 1 });
     put_varint(&mut out, seq);
     out.into()
 }
@@ -233,13 +233,16 @@ pub(crate) fn encode_outbound(stage: Awaits, seq: Seq) -> Box<[u8]> {
 ///
 /// # Errors
 /// [`BadRow`] if the bytes are malformed.
-pub(crate) fn decode_outbound(rest: &[u8], mut value: &[u8]) -> Result<(DeliveryId, Awaits, Seq), BadRow> {
+pub(crate) fn decode_outbound(
+    rest: &[u8],
+    mut value: &[u8],
+) -> Result<(DeliveryId, AwaitedAck, Seq), BadRow> {
     let id = DeliveryId::new(tag_of(rest)?.0).ok_or(BadRow("delivery identifier"))?;
     let (&stage, tail) = value.split_first().ok_or(BadRow("delivery's stage"))?;
     value = tail;
     let stage = match stage {
-        1 => Awaits::Resend,
-        2 => Awaits::Completed,
+        1 => AwaitedAck::Resend,
+        2 => AwaitedAck::Completed,
         _ => return Err(BadRow("delivery's stage")),
     };
     Ok((id, stage, take(&mut value, "delivery's place")?))
@@ -358,7 +361,7 @@ mod tests {
             SessionExpiry::After(1),
             SessionExpiry::After(u32::MAX),
         ] {
-            let owner = Some(Owner { user: "ann".into(), by_token: true });
+            let owner = Some(SessionOwner { user: "ann".into(), by_token: true });
             let queue = QueueId(7);
             let disconnected = Wall(99);
             let sent_below = 1 << 40;
@@ -408,10 +411,10 @@ mod tests {
         let key = qos2_key(QueueId(3), 515);
         let (number, rest) = split_key(&key).unwrap();
         assert_eq!(number, QueueId(3));
-        let sent = decode_outbound(rest, &encode_outbound(Awaits::Received, 9)).unwrap();
-        assert_eq!(sent, (DeliveryId::new(515).unwrap(), Awaits::Resend, 9));
-        let received = decode_outbound(rest, &encode_outbound(Awaits::Completed, 9)).unwrap();
-        assert_eq!(received.1, Awaits::Completed);
+        let sent = decode_outbound(rest, &encode_outbound(AwaitedAck::Received, 9)).unwrap();
+        assert_eq!(sent, (DeliveryId::new(515).unwrap(), AwaitedAck::Resend, 9));
+        let received = decode_outbound(rest, &encode_outbound(AwaitedAck::Completed, 9)).unwrap();
+        assert_eq!(received.1, AwaitedAck::Completed);
     }
 
     #[test]

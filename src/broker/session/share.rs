@@ -1,11 +1,11 @@
 //! How a bridge's messages are divided among its sessions: by priority, and by central broker.
 
-use tidegate_model::link::priority::PriorityFilter;
+use tidegate_model::bridge::priority::PriorityFilter;
 use tidegate_model::{Seq, SessionKey};
 
 /// The part of a bridge's messages that one of its several sessions gets.
 #[derive(Clone, Debug)]
-pub struct Share {
+pub struct BridgeShare {
     /// The session that publishes the link's inbound messages. No session of the bridge gets those back.
     pub main_session: SessionKey,
     /// Set if the link's rules have other priorities than the session's.
@@ -22,7 +22,7 @@ pub struct Share {
     pub memory_blocked_from: Seq,
 }
 
-impl Share {
+impl BridgeShare {
     /// A share that includes every message.
     pub fn of(main_session: SessionKey) -> Self {
         Self {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use tidegate_model::api::table::Table;
-use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::bridge::BRIDGE_PREFIX;
 use tidegate_model::{BrokerConfig, ConnId, ConnectRequest, Seq, SessionExpiry, SessionKey, Wall};
 
 use super::Session;
-use crate::queue::Owner;
+use crate::queue::QueueOwner;
 
 /// The sessions. Both indexes change with the table, and nowhere else.
 #[derive(Debug, Default)]
@@ -89,14 +89,14 @@ impl Sessions {
     }
 
     /// The session of the bridge whose queue is called `name`.
-    pub(crate) fn of_link(&self, name: &str) -> Option<SessionKey> {
-        if name.starts_with(LINK_PREFIX) { self.of_client(name) } else { None }
+    pub(crate) fn of_bridge(&self, name: &str) -> Option<SessionKey> {
+        if name.starts_with(BRIDGE_PREFIX) { self.of_client(name) } else { None }
     }
 
     /// Whether the waiting message `seq` may be dropped. One that waits to be resent may not, since its
     /// consumer may already have it.
-    pub(crate) fn may_drop(&self, owner: Owner, seq: Seq) -> bool {
-        !matches!(owner, Owner::Session(key) if self.table[key].must_resend(seq))
+    pub(crate) fn may_drop(&self, owner: QueueOwner, seq: Seq) -> bool {
+        !matches!(owner, QueueOwner::Session(key) if self.table[key].must_resend(seq))
     }
 
     #[inline]

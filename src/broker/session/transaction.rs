@@ -9,10 +9,10 @@ use tidegate_model::{ConnId, DeliveryId, Message, MessageHead, PublishOutcome, Q
 
 use super::Session;
 use super::prepared_rows::staged_row;
-use crate::demand::{Demand, RetainedDemand};
+use crate::demand::{RetainedDemand, TransactionDemand};
 use crate::queue::QueueRef;
 use crate::queue::group::table::Groups;
-use crate::queue::group::unused::QueueHolds;
+use crate::queue::group::unused::QueuePins;
 
 /// A session's open transactions.
 pub(crate) type Transactions = BTreeMap<TransactionId, Transaction>;
@@ -49,7 +49,7 @@ impl Session {
 
 /// What a transaction will do.
 #[derive(Clone, Debug)]
-pub(crate) enum Action {
+pub(crate) enum PendingAction {
     /// A message is published.
     Publish(Message),
     /// A delivery is settled. It belongs to the connection `of`, or else to the transaction's own. `queue`
@@ -91,44 +91,44 @@ pub(crate) const PLANNED_TOPICS_MAX: usize = 8;
 /// An open transaction.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    pub(crate) actions: Vec<Action>,
+    pub(crate) actions: Vec<PendingAction>,
     /// The bytes of memory that the transaction uses.
     pub(crate) bytes: u64,
     /// The later messages, which did not fit into memory.
-    pub(crate) staged: Option<Box<Staged>>,
+    pub(crate) staged: Option<Box<StagedMessages>>,
     /// Why an action was rejected. The transaction can then never be committed, since it would be incomplete.
     pub(crate) rejected: Option<TransactOutcome>,
     /// The named queues that the messages are for, as far as they existed when those were sent.
-    pub(crate) holds: QueueHolds,
+    pub(crate) pins: QueuePins,
 }
 
 impl Transaction {
     /// The messages that are in memory.
     pub(crate) fn messages(&self) -> impl Iterator<Item = &Message> {
         self.actions.iter().filter_map(|action| match action {
-            Action::Publish(message) => Some(message),
-            Action::Settle { .. } => None,
+            PendingAction::Publish(message) => Some(message),
+            PendingAction::Settle { .. } => None,
         })
     }
 
     /// Marks the transaction as rejected if the new `rights` forbid one of its messages, or if not all its
     /// topics are known.
     pub(crate) fn check_rights(&mut self, rights: &Rights) {
-        let is_denied = |action: &Action| match action {
-            Action::Publish(message) => !rights.write(message.topic()).allowed,
-            Action::Settle { .. } => false,
+        let is_denied = |action: &PendingAction| match action {
+            PendingAction::Publish(message) => !rights.write(message.topic()).allowed,
+            PendingAction::Settle { .. } => false,
         };
         if self.actions.iter().any(is_denied)
             || self.staged.as_ref().is_some_and(|staged| !staged.is_allowed(rights))
         {
-            self.rejected.get_or_insert(TransactOutcome::Refused(PublishOutcome::NotAuthorized));
+            self.rejected.get_or_insert(TransactOutcome::Rejected(PublishOutcome::NotAuthorized));
         }
     }
 }
 
 /// The part of an open transaction that is in the store.
 #[derive(Debug)]
-pub(crate) struct Staged {
+pub(crate) struct StagedMessages {
     pub(crate) queue: QueueId,
     pub(crate) messages: usize,
     /// The total size of the messages.
@@ -136,7 +136,7 @@ pub(crate) struct Staged {
     /// The first message of each of the first [`PLANNED_TOPICS_MAX`] topics, without its payload.
     pub(crate) topics: Vec<Message>,
     /// What the messages ask of their queues. Empty for a transaction that was restored.
-    pub(crate) demand: Demand,
+    pub(crate) demand: TransactionDemand,
     /// What the whole transaction asks of the retained messages, with its part in memory.
     pub(crate) retained: RetainedDemand,
     /// The topics beyond `topics`, which are kept for ACL checks.
@@ -154,7 +154,7 @@ fn topic_memory(topic: &str) -> u64 {
     (heap_bytes(topic.len()) + 48) as u64
 }
 
-impl Staged {
+impl StagedMessages {
     /// `samples` come from the stored [`row`](Self::row), and are empty for a new staged part.
     pub(crate) fn new(queue: QueueId, messages: usize, bytes: u64, mut samples: Vec<Message>) -> Self {
         let has_unknown_topics = samples.len() == PLANNED_TOPICS_MAX;
@@ -164,7 +164,7 @@ impl Staged {
         let further_topics: BTreeSet<Box<str>> =
             further.iter().map(Message::topic).filter(is_new).map(Box::from).collect();
         let further_bytes = further_topics.iter().map(|topic| topic_memory(topic)).sum();
-        let demand = Demand::default();
+        let demand = TransactionDemand::default();
         let retained = RetainedDemand::default();
         Self {
             queue,
@@ -201,13 +201,13 @@ impl Staged {
         !self.has_unknown_topics && self.known_topics().all(|topic| rights.write(topic).allowed)
     }
 
-    /// Adds to `holds` the named queues that the staged part may have messages for.
-    pub(crate) fn hold_queues(&self, groups: &Groups, holds: &mut QueueHolds) {
+    /// Adds to `pins` the named queues that the staged part may have messages for.
+    pub(crate) fn pin_queues(&self, groups: &Groups, pins: &mut QueuePins) {
         if self.has_unknown_topics {
-            groups.hold_all(holds);
+            groups.pin_all(pins);
         }
         for topic in self.known_topics() {
-            groups.hold(topic, holds);
+            groups.pin(topic, pins);
         }
     }
 

@@ -1,10 +1,10 @@
 //! The age limit of queues.
 
+use tidegate_model::bridge::state_topic;
 use tidegate_model::limits::age::EXEMPT_FROM_AGE_MAX;
 use tidegate_model::limits::{QueueRule, WHOLE_DISK};
-use tidegate_model::link::state_topic;
 use tidegate_model::status::UndeliveredCause;
-use tidegate_model::{Durability, QueueDef, QueueLimits, Recovered, TopicRule};
+use tidegate_model::{Durability, QueueDef, QueueLimits, RecoveredState, TopicRule};
 
 use super::queues::{QUEUE, consumer};
 use super::*;
@@ -28,7 +28,7 @@ fn an_hour() -> BrokerConfig {
 
 fn started(limits: BrokerConfig) -> Rig {
     let mut rig = Rig::with(limits);
-    rig.broker.restore(Recovered::default(), rig.now()).unwrap();
+    rig.broker.restore(RecoveredState::default(), rig.now()).unwrap();
     rig.turn();
     rig
 }

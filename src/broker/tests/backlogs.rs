@@ -62,7 +62,7 @@ fn a_queue_whose_next_messages_are_away_keeps_its_order_and_goes_on_when_they_ar
     rig.publish(publisher, "a", "6", Qos::AtLeastOnce, 6);
     assert!(rig.loads.is_empty() && rig.payloads(conn).is_empty(), "it waits, and overtakes nothing");
     assert_eq!(rig.queue("kept").messages, 6);
-    rig.broker.store_event(StoreEvent::Back, rig.now());
+    rig.broker.store_event(StoreEvent::BacklogAvailable, rig.now());
     rig.turn();
     assert_eq!(rig.drain(conn), ["1", "2", "3", "4", "5", "6"]);
 }

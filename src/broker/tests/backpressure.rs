@@ -44,7 +44,7 @@ fn a_message_that_waits_is_as_if_it_had_never_come_until_there_is_room() {
     let before = rig.broker.room_made();
     let command = rig.offer(publisher, QUEUE, true).expect("it waits");
     assert!(rig.heard(publisher).is_empty());
-    assert_eq!((rig.broker.stats().published, rig.broker.stats().refused_quota), (published, 0));
+    assert_eq!((rig.broker.stats().published, rig.broker.stats().rejected_quota), (published, 0));
     let command = rig.try_again(publisher, *command, true).expect("it still waits");
     assert_eq!(rig.broker.room_made(), before);
     rig.ack(worker, sent[0].id.unwrap());

@@ -1,8 +1,8 @@
 //! Which queue is reported as blocked, from when and until when.
 
 use tidegate_model::limits::QueueRule;
-use tidegate_model::pack::{Head, Item, PACK_BYTES_MAX, Writer};
-use tidegate_model::storage::Room;
+use tidegate_model::pack::{MessageToPack, PACK_BYTES_MAX, PackHead, Writer};
+use tidegate_model::storage::MessageSpace;
 use tidegate_model::{Overflow, QueueLimits};
 
 use super::queues::QUEUE;
@@ -64,7 +64,7 @@ impl Site {
         for _ in 0..40 {
             self.publish(topic, 200_000);
         }
-        let room = Room { used: 9_600_000, total: 10_000_000, reserve: 1_000_000 };
+        let room = MessageSpace { used: 9_600_000, total: 10_000_000, reserve: 1_000_000 };
         self.rig.broker.store_event(StoreEvent::Room(None, Some(room)), self.rig.now());
         self.rig.turn();
         self.rig.advance_secs(1);
@@ -96,9 +96,11 @@ impl Site {
     }
 
     fn pack(&mut self) -> ClientCommand {
-        let mut writer = Writer::new(&Head { queue: "dc".into(), ..Head::default() });
+        let mut writer = Writer::new(&PackHead { queue: "dc".into(), ..PackHead::default() });
         let qos = Qos::AtLeastOnce;
-        writer.push(&Item { topic: "site/level", payload: b"x", qos, ..Item::default() }).unwrap();
+        writer
+            .push(&MessageToPack { topic: "site/level", payload: b"x", qos, ..MessageToPack::default() })
+            .unwrap();
         let head = MessageHead { qos, published: self.rig.now().wall, ..MessageHead::default() };
         let message = Message::new("site/pack", &writer.finish(PACK_BYTES_MAX).unwrap().bytes, head);
         ClientCommand::Publish(PublishRequest { tag: TAG, message })
@@ -234,7 +236,7 @@ fn a_message_that_could_never_fit_blocks_no_queue() {
         site.publish("t", bytes);
         site.rig.advance_secs(10);
     }
-    assert_eq!((site.rig.broker.stats().refused_quota, site.blocked()), (2, None));
+    assert_eq!((site.rig.broker.stats().rejected_quota, site.blocked()), (2, None));
 }
 
 #[test]

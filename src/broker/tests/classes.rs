@@ -2,7 +2,7 @@
 
 use tidegate_model::api::*;
 use tidegate_model::limits::WHOLE_DISK;
-use tidegate_model::storage::{Batch, Committed, Op};
+use tidegate_model::storage::{Batch, CommitReceipt, Op};
 use tidegate_model::{AckHold, BrokerConfig, Durability, Overflow, Qos, QueueLimits, StoreEvent, TopicRule};
 
 use super::hold::{PUBLISHER, World};
@@ -31,7 +31,7 @@ impl World {
     }
 
     fn is_durable(&mut self, batch: &Batch) {
-        let receipt = StoreEvent::Committed(Committed::through_batch(batch.id));
+        let receipt = StoreEvent::Committed(CommitReceipt::through_batch(batch.id));
         self.broker.store_event(receipt, self.now);
         self.broker.take_effects(&mut self.effects);
     }

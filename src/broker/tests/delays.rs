@@ -131,7 +131,7 @@ fn a_delayed_job_stays_queued_whatever_is_acknowledged() {
 
         let queue = site.queue();
         assert_eq!(
-            (queue.messages, queue.inflight, queue.delayed, queue.waiting_since),
+            (queue.messages, queue.in_flight, queue.delayed, queue.waiting_since),
             (1, 0, 1, Some(START))
         );
         assert_eq!(site.done_after(2), ["job"]);

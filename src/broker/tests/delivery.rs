@@ -18,7 +18,7 @@ fn the_window_bounds_what_is_in_flight_and_acknowledgements_move_it() {
     assert_eq!(rig.payloads(conn), ["1", "2", "3"]);
     rig.ack(conn, id(2));
     assert_eq!(rig.payloads(conn), ["4"]);
-    assert_eq!(rig.queue("a").inflight, 3);
+    assert_eq!(rig.queue("a").in_flight, 3);
     rig.ack(conn, id(1));
     assert_eq!(rig.payloads(conn), ["5"]);
 }
@@ -223,7 +223,7 @@ fn a_refused_delivery_is_done_with_and_an_unknown_acknowledgement_is_ignored() {
     rig.subscribe(conn, "t", Qos::AtLeastOnce);
     rig.publish(conn, "t", "x", Qos::AtLeastOnce, 1);
     rig.send(conn, ClientCommand::Settle { delivery: id(1), accepted: false });
-    assert_eq!((rig.queue("a").messages, rig.queue("a").counters.refused), (0, 1));
+    assert_eq!((rig.queue("a").messages, rig.queue("a").counters.rejected), (0, 1));
     rig.ack(conn, id(1));
     rig.ack(conn, id(9));
     assert_eq!(rig.broker.stats().acknowledgements_ignored, 2);

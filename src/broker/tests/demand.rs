@@ -1,5 +1,5 @@
 use tidegate_model::QueueDef;
-use tidegate_model::api::Note;
+use tidegate_model::api::SavedStateKind;
 
 use super::*;
 
@@ -89,27 +89,33 @@ fn too_many_filters_are_not_named_until_few_are_left() {
 #[test]
 fn what_a_link_has_noted_is_known_after_a_kill_and_goes_with_the_link() {
     let mut rig = Rig::new();
-    let remember = |about: Note, texts: &[&str]| {
-        ClientCommand::Link(LinkCommand::Remember {
-            about,
+    let remember = |kind: SavedStateKind, texts: &[&str]| {
+        ClientCommand::Link(LinkCommand::SaveState {
+            kind,
             texts: texts.iter().map(|text| (*text).into()).collect(),
         })
     };
     let link = rig.watcher(LINK);
-    rig.send(link, remember(Note::Subscriptions, &["site/cmd/a", "site/cmd/b"]));
-    rig.send(link, remember(Note::SeparateSessions, &["first"]));
+    rig.send(link, remember(SavedStateKind::Subscriptions, &["site/cmd/a", "site/cmd/b"]));
+    rig.send(link, remember(SavedStateKind::SeparateSessions, &["first"]));
     rig.kill_and_restart(1);
-    assert_eq!(rig.broker.links().notes().of(Note::Subscriptions, LINK), ["site/cmd/a", "site/cmd/b"]);
+    assert_eq!(
+        rig.broker.bridge_services().saved_state().of(SavedStateKind::Subscriptions, LINK),
+        ["site/cmd/a", "site/cmd/b"]
+    );
     let link = rig.watcher(LINK);
-    rig.send(link, remember(Note::Subscriptions, &[]));
-    rig.send(link, remember(Note::SeparateSessions, &["second"]));
+    rig.send(link, remember(SavedStateKind::Subscriptions, &[]));
+    rig.send(link, remember(SavedStateKind::SeparateSessions, &["second"]));
     rig.kill_and_restart(1);
-    assert!(rig.broker.links().notes().of(Note::Subscriptions, LINK).is_empty());
-    assert_eq!(rig.broker.links().notes().of(Note::SeparateSessions, LINK), ["second"]);
+    assert!(rig.broker.bridge_services().saved_state().of(SavedStateKind::Subscriptions, LINK).is_empty());
+    assert_eq!(
+        rig.broker.bridge_services().saved_state().of(SavedStateKind::SeparateSessions, LINK),
+        ["second"]
+    );
     let now = rig.now();
     assert!(rig.broker.delete_session(LINK, now));
     // Takes the change to the disk with it.
     rig.watcher("$bridge/other");
     rig.kill_and_restart(1);
-    assert!(rig.broker.links().notes().of(Note::SeparateSessions, LINK).is_empty());
+    assert!(rig.broker.bridge_services().saved_state().of(SavedStateKind::SeparateSessions, LINK).is_empty());
 }

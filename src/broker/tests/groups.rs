@@ -1,6 +1,6 @@
 mod turns;
 
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 
 use super::*;
 
@@ -97,7 +97,7 @@ fn a_group_becomes_durable_with_its_first_durable_member_and_keeps_its_messages(
     assert_eq!(rig.payloads(first), ["3"]);
     assert_eq!(rig.store.durable.queues.len(), 0);
     let second = durable_member(&mut rig, "second", Qos::AtLeastOnce);
-    assert_eq!(rig.store.durable.rows_of(Space::Group), 1);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Group), 1);
     assert_eq!(rig.payloads(second), ["4", "5"]);
     rig.ack(first, id(2));
     rig.kill_and_restart(1);
@@ -113,7 +113,7 @@ fn the_queue_goes_with_the_last_member() {
     publish_all(&mut rig, publisher, 1..=2, Qos::AtLeastOnce);
     rig.send(a, ClientCommand::Unsubscribe { tag: ReplyTag(1), filters: vec![SHARED.into()] });
     assert_eq!(rig.broker.gauges().groups, 0);
-    assert_eq!((rig.store.durable.rows_of(Space::Group), rig.store.durable.queues.len()), (0, 1));
+    assert_eq!((rig.store.durable.rows_of(RowSpace::Group), rig.store.durable.queues.len()), (0, 1));
     rig.ack(a, id(1));
     rig.lose(a);
     assert_eq!(rig.broker.gauges().queue_memory, 0);

@@ -1,6 +1,6 @@
 //! Rare turns at which an invariant is at stake. [`Rig::turn`] checks the counters and the memory after each step.
 
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{Overflow, QueueLimits};
 
 use super::queues::QUEUE;
@@ -158,8 +158,9 @@ fn a_transaction_fails_whole_if_the_connection_with_its_job_has_ended() {
 fn the_rows_of_qos_2_end_with_their_session() {
     let (mut rig, conn) = with_delivery(TWO);
     rig.publish(conn, "u", "x", TWO, 7);
-    let rows =
-        |rig: &Rig| [Space::InboundQos2, Space::OutboundQos2].map(|space| rig.store.durable.rows_of(space));
+    let rows = |rig: &Rig| {
+        [RowSpace::InboundQos2, RowSpace::OutboundQos2].map(|space| rig.store.durable.rows_of(space))
+    };
     assert_eq!(rows(&rig), [1, 1]);
 
     assert!(rig.broker.delete_session("a", rig.now()));

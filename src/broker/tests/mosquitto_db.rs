@@ -4,9 +4,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::links::LinkSession;
+use crate::bridges::LinkSessionConfig;
 use crate::mosquitto_db::fuzz::{HEAD, take_anything};
-use crate::mosquitto_db::{Bridge, Listener, Plan, Progress, ReadError, Takeover, is_unused};
+use crate::mosquitto_db::{
+    ReadError, Takeover, TakeoverBridge, TakeoverListener, TakeoverPlan, TakeoverProgress, is_unused,
+};
 
 const NOW_SECS: i64 = START.0 as i64 / 1000;
 /// QoS, state and direction of a delivery.
@@ -94,15 +96,23 @@ impl Db {
 const CLIENTS: [&str; 3] = ["a", "b", "c"];
 
 impl Rig {
-    fn begin_takeover<'a>(&self, file: &'a [u8], progress: Progress) -> Takeover<&'a [u8]> {
-        let bridge =
-            Bridge { name: "up".into(), pattern: "local.*.up".into(), client: "local.here.up".into() };
-        Takeover::new(file, Plan { bridges: vec![bridge], listeners: Vec::new() }, progress, &self.limits)
-            .unwrap()
+    fn begin_takeover<'a>(&self, file: &'a [u8], progress: TakeoverProgress) -> Takeover<&'a [u8]> {
+        let bridge = TakeoverBridge {
+            name: "up".into(),
+            pattern: "local.*.up".into(),
+            client: "local.here.up".into(),
+        };
+        Takeover::new(
+            file,
+            TakeoverPlan { bridges: vec![bridge], listeners: Vec::new() },
+            progress,
+            &self.limits,
+        )
+        .unwrap()
     }
 
     fn take_file<'a>(&mut self, file: &'a [u8]) -> Takeover<&'a [u8]> {
-        let mut takeover = self.begin_takeover(file, Progress::default());
+        let mut takeover = self.begin_takeover(file, TakeoverProgress::default());
         let now = self.now();
         while !takeover.progress().is_finished {
             takeover.step(&mut self.broker, now).unwrap();
@@ -173,7 +183,7 @@ fn a_bridge_gets_the_backlog_of_this_host_or_else_of_the_newest_one() {
         let mut rig = Rig::new();
         let mut db = Db::new();
         let options = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
-        let link = LinkSession {
+        let link = LinkSessionConfig {
             client_id: "$bridge/up".into(),
             filters: vec![SubscribeFilter { filter: "t/#".into(), options }],
             exclusions: vec![],
@@ -240,18 +250,18 @@ fn a_session_belongs_to_its_user_only_if_its_listener_has_users() {
     {
         let mut rig = Rig::new();
         let mut db = Db::new();
-        let listener = |port, name: &str| Listener {
+        let listener = |port, name: &str| TakeoverListener {
             port: Some(port),
             name: Some(name.into()),
             has_users: name == "users",
         };
-        let plan = Plan {
+        let plan = TakeoverPlan {
             bridges: vec![],
             listeners: vec![listener(ports[0], "users"), listener(ports[1], "open")],
         };
         let file = &db.session("a").bytes[..];
         let now = rig.now();
-        Takeover::new(file, plan, Progress::default(), &rig.limits)
+        Takeover::new(file, plan, TakeoverProgress::default(), &rig.limits)
             .unwrap()
             .step(&mut rig.broker, now)
             .unwrap();
@@ -269,7 +279,12 @@ fn another_format_is_named() {
     for (file, expected) in
         [(&older[..], ReadError::Format(5)), (b"SQLite format 3\0........", ReadError::Sqlite)]
     {
-        let opened = Takeover::new(file, Plan::default(), Progress::default(), &BrokerConfig::default());
+        let opened = Takeover::new(
+            file,
+            TakeoverPlan::default(),
+            TakeoverProgress::default(),
+            &BrokerConfig::default(),
+        );
         assert_eq!(opened.err(), Some(expected));
     }
 }
@@ -290,7 +305,7 @@ proptest! {
     ) {
         let mut rig = Rig::with(BrokerConfig { wal_bytes: 1 << 20, ..BrokerConfig::default() });
         let db = Db::of(&messages);
-        let mut progress = Progress::default();
+        let mut progress = TakeoverProgress::default();
         for (steps, is_last_lost) in cuts.into_iter().chain([(usize::MAX, false)]) {
             let mut takeover = rig.begin_takeover(&db.bytes, progress); let now = rig.now();
             for step in 1..=steps {
@@ -304,7 +319,7 @@ proptest! {
             }
             rig.auto = true;
             let recovered = rig.store.restart();
-            let stored = Progress::stored(&recovered);
+            let stored = TakeoverProgress::stored(&recovered);
             prop_assert_eq!(stored.is_none(), is_unused(&recovered));
             progress = stored.unwrap_or_default();
             rig.kill_and_restart(1);

@@ -1,7 +1,7 @@
 //! Transactions and operators' commands that find no room: each message stays in exactly one place.
 
 use tidegate_model::status::QueueKind;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{Capacity, Overflow, QueueLimits};
 
 use super::queues::QUEUE;
@@ -141,7 +141,7 @@ fn the_oldest_decision_gives_way_at_the_bound() {
         rig.transact(conn, prepare(&xid));
         rig.transact(conn, commit(&xid));
     }
-    assert_eq!(rig.store.durable.rows_of(Space::Decided), DECISIONS_MAX);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Decided), DECISIONS_MAX);
     assert_eq!(rig.transact(conn, commit("0")), TransactOutcome::Unknown);
     assert_eq!(rig.transact(conn, commit("1")), TransactOutcome::Done);
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use tidegate_access::RuleSet;
 use tidegate_access::policy::AccessRules;
 use tidegate_model::limits::{BacklogFile, QueueRule};
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 use tidegate_model::{Capacity, Durability, QueueDef, QueueLimits, TopicRule};
 
 use super::queues::{consumer, rig_with};
 use super::*;
 
-fn told(rig: &mut Rig) -> Vec<(Cause, String, u64)> {
+fn told(rig: &mut Rig) -> Vec<(RejectionCause, String, u64)> {
     rig.broker
         .observer_mut()
         .take_notices()
@@ -31,8 +31,8 @@ fn what_is_denied_is_told_with_its_rule_and_counted_while_it_is_the_same() {
     }
     rig.publish(conn, "$SYS/x", "x", Qos::AtLeastOnce, 9);
     let told = told(&mut rig);
-    assert_eq!(told[0], (Cause::PublishDenied, "secret/1, by the rule at acl:1".to_owned(), 5));
-    assert_eq!(told[1].0, Cause::TopicRefused);
+    assert_eq!(told[0], (RejectionCause::PublishDenied, "secret/1, by the rule at acl:1".to_owned(), 5));
+    assert_eq!(told[1].0, RejectionCause::TopicRejected);
     assert!(!rig.broker.observer().has_notices());
 }
 
@@ -63,7 +63,7 @@ fn the_last_room_on_the_disk_is_for_those_who_are_there() {
     assert_eq!(outcome(&mut rig, "old"), PublishOutcome::QuotaExceeded);
     let told = told(&mut rig);
     assert!(
-        told[0].0 == Cause::DiskFull && told[0].1.contains("kept for forgotten, which is offline"),
+        told[0].0 == RejectionCause::DiskFull && told[0].1.contains("kept for forgotten, which is offline"),
         "{told:?}"
     );
     rig.durable("forgotten");
@@ -93,7 +93,7 @@ fn whoever_finds_a_part_of_the_disk_full_hears_which_part() {
         "bulk/a: the disk is 70 % full, and the rule for \"bulk/#\" leaves the rest to others",
         "alarm: the file of the backlog \"card\" is full, and it would have to be kept for kept, which is offline",
     ];
-    assert_eq!(told, expected.map(|detail| (Cause::DiskFull, detail.to_owned(), 1)));
+    assert_eq!(told, expected.map(|detail| (RejectionCause::DiskFull, detail.to_owned(), 1)));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn a_denied_topic_is_told_only_while_it_stops_its_queue() {
     assert_eq!(told(&mut rig), [], "the trusted consumer is only busy");
     rig.lose(trusted);
     let (cause, detail, _) = told(&mut rig).remove(0);
-    assert_eq!((cause, &*detail), (Cause::ReadDenied, "orders/secret, which stops the queue jobs"));
+    assert_eq!((cause, &*detail), (RejectionCause::ReadDenied, "orders/secret, which stops the queue jobs"));
     assert!(rig.deliveries(worker).is_empty());
 }
 

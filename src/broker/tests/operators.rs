@@ -1,11 +1,11 @@
 use std::sync::Arc;
 
-use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
+use tidegate_model::time::{ClockState, DATE_MIN, StartupClocks, SystemDate};
 use tidegate_model::{Calendar, QueueDef, Seq};
 
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
-use crate::operate::{Condition, OperateError, Progress, SearchAction, SearchRange};
+use crate::operate::{JobProgress, OperateError, SearchAction, SearchCondition, SearchRange};
 
 fn small() -> Rig {
     Rig::with(BrokerConfig {
@@ -39,7 +39,7 @@ impl Rig {
         action: SearchAction<'_>,
     ) -> Result<Option<u64>, OperateError> {
         let range = SearchRange { count: usize::MAX, ..SearchRange::default() };
-        let found = self.broker.search(name, &Condition::default(), action, range, self.now())?;
+        let found = self.broker.search(name, &SearchCondition::default(), action, range, self.now())?;
         Ok(found.map(|found| found.done))
     }
 
@@ -48,7 +48,7 @@ impl Rig {
         let mut worked = Worked::default();
         let mut range = SearchRange { count: usize::MAX, ..SearchRange::default() };
         while worked.steps < 10_000 {
-            let found = self.broker.search(name, &Condition::default(), action, range, self.now());
+            let found = self.broker.search(name, &SearchCondition::default(), action, range, self.now());
             self.turn();
             worked.steps += 1;
             let found = match found {
@@ -84,11 +84,11 @@ impl Rig {
         name: &str,
         action: SearchAction<'_>,
         count: usize,
-    ) -> Result<Progress, OperateError> {
+    ) -> Result<JobProgress, OperateError> {
         for _ in 0..100 {
             let progress = self.broker.resume_search(name, &Default::default(), action, count, self.now());
             self.turn();
-            if !matches!(progress, Ok(Progress { done: 0, left: 1.. })) {
+            if !matches!(progress, Ok(JobProgress { done: 0, left: 1.. })) {
                 return progress;
             }
         }
@@ -130,8 +130,10 @@ fn a_purge_without_a_condition_reads_nothing_and_spares_what_is_in_flight() {
 fn a_purge_after_a_count_reads_nothing_and_spares_later_messages() {
     let mut rig = small();
     import(&mut rig, "jobs", 3000);
-    let counted =
-        Condition { ends: Some(rig.broker.queue_ends("jobs").unwrap().into()), ..Condition::default() };
+    let counted = SearchCondition {
+        ends: Some(rig.broker.queue_ends("jobs").unwrap().into()),
+        ..SearchCondition::default()
+    };
     fill(&mut rig, QUEUE, 3);
 
     let range = SearchRange { count: usize::MAX, ..SearchRange::default() };
@@ -237,9 +239,9 @@ fn without_a_cursor_what_is_left_does_not_include_messages_in_flight() {
         rig.consume(worker, ConsumeRequest { messages_max: 2, ..consumer(1) });
         fill(&mut rig, QUEUE, 10);
 
-        assert_eq!(rig.request("jobs", action, 3), Ok(Progress { done: 3, left: 5 }));
-        assert_eq!(rig.request("jobs", action, usize::MAX), Ok(Progress { done: 5, left: 0 }));
-        assert_eq!(rig.request("jobs", action, usize::MAX), Ok(Progress { done: 0, left: 0 }));
+        assert_eq!(rig.request("jobs", action, 3), Ok(JobProgress { done: 3, left: 5 }));
+        assert_eq!(rig.request("jobs", action, usize::MAX), Ok(JobProgress { done: 5, left: 0 }));
+        assert_eq!(rig.request("jobs", action, usize::MAX), Ok(JobProgress { done: 0, left: 0 }));
         assert_eq!(rig.queue(QUEUE).messages, 2);
     }
 }
@@ -254,7 +256,10 @@ fn a_move_without_a_cursor_reads_the_letters_that_stay_once_and_fails_when_only_
 
     let before = rig.read;
     for left in (STUCK..STUCK + 5).rev() {
-        assert_eq!(rig.request("dead-letters", SearchAction::Move(None), 1), Ok(Progress { done: 1, left }));
+        assert_eq!(
+            rig.request("dead-letters", SearchAction::Move(None), 1),
+            Ok(JobProgress { done: 1, left })
+        );
     }
     assert!(rig.read - before < 2 * STUCK, "{} were read", rig.read - before);
     assert_eq!(rig.request("dead-letters", SearchAction::Move(None), 1), Err(OperateError::NoOrigin));
@@ -318,7 +323,7 @@ fn after_a_reload_a_move_without_a_cursor_begins_anew() {
     for _ in 0..2 {
         reject_jobs(&mut rig);
         let progress = rig.request("dead-letters", SearchAction::Move(None), usize::MAX);
-        assert_eq!(progress, Ok(Progress { done: 1, left: 1 }));
+        assert_eq!(progress, Ok(JobProgress { done: 1, left: 1 }));
         drop(rig.broker.prepare_links(&[], rig.now()));
     }
 }
@@ -341,7 +346,7 @@ fn a_purge_without_a_cursor_does_not_go_back_to_the_message_in_flight() {
     assert_eq!(rig.peek("jobs")[0], "0");
 
     let mut purged = first.done + second.done;
-    while let Progress { done: done @ 1.., .. } =
+    while let JobProgress { done: done @ 1.., .. } =
         rig.request("jobs", SearchAction::Purge, usize::MAX).unwrap()
     {
         purged += done;
@@ -355,17 +360,17 @@ fn a_purge_that_has_got_its_count_is_followed_by_one_from_the_front() {
     let worker = rig.transient("w");
     rig.consume(worker, ConsumeRequest { messages_max: 1, ..consumer(1) });
     fill(&mut rig, QUEUE, 4);
-    assert_eq!(rig.request("jobs", SearchAction::Purge, 1), Ok(Progress { done: 1, left: 2 }));
+    assert_eq!(rig.request("jobs", SearchAction::Purge, 1), Ok(JobProgress { done: 1, left: 2 }));
 
     rig.lose(worker);
-    assert_eq!(rig.request("jobs", SearchAction::Purge, 1), Ok(Progress { done: 1, left: 2 }));
+    assert_eq!(rig.request("jobs", SearchAction::Purge, 1), Ok(JobProgress { done: 1, left: 2 }));
     assert_eq!(rig.peek("jobs"), ["2", "3"]);
 }
 
 #[test]
 fn a_step_of_the_clock_or_a_change_of_the_rules_makes_a_count_invalid() {
     let system = |date| SystemDate { date, state: ClockState::Confirmed };
-    let start = Start { mono: Mono(0), system: system(DATE_MIN), boot_id: 1, uptime_millis: 0 };
+    let start = StartupClocks { mono: Mono(0), system: system(DATE_MIN), boot_id: 1, uptime_millis: 0 };
     let calendar = Calendar::default().resume(Wall(0), start).1;
     let stepped = calendar.observe(system(DATE_MIN.plus_secs(3600)), DATE_MIN).unwrap();
 
@@ -374,7 +379,7 @@ fn a_step_of_the_clock_or_a_change_of_the_rules_makes_a_count_invalid() {
     rig.broker.set_calendar(Arc::new(calendar.clone()), now);
     fill(&mut rig, QUEUE, 2);
     let mut purge_after = |event: &dyn Fn(&mut Broker)| {
-        let counted = Condition { epoch: Some(rig.broker.epoch()), ..Condition::default() };
+        let counted = SearchCondition { epoch: Some(rig.broker.epoch()), ..SearchCondition::default() };
         event(&mut rig.broker);
         rig.broker.search("jobs", &counted, SearchAction::Purge, SearchRange::default(), now).err()
     };

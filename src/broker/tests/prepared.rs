@@ -1,4 +1,4 @@
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{QueueDef, QueueLimits};
 
 use super::queues::consumer;
@@ -58,7 +58,7 @@ fn a_prepared_transaction_is_out_of_sight_until_it_is_committed_after_a_restart_
     assert_eq!(rig.transact(conn, decide(true)), TransactOutcome::Done);
     assert!(names(&rig).is_empty());
     assert_eq!(found(&mut rig), (vec![], vec!["a".into(), "b".into()]));
-    assert_eq!(rig.store.durable.rows_of(Space::Prepared), 0);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Prepared), 0);
 }
 
 #[test]
@@ -68,12 +68,12 @@ fn a_prepared_transaction_whose_head_is_lost_is_rolled_back_as_a_whole() {
     assert_eq!(rig.transact(worker, prepare()), TransactOutcome::Done);
     rig.lose(worker);
     let rows = &mut rig.store.durable.rows;
-    let head = rows.keys().filter(|(space, _)| *space == Space::Prepared).min().cloned().unwrap();
+    let head = rows.keys().filter(|(space, _)| *space == RowSpace::Prepared).min().cloned().unwrap();
     rows.remove(&head);
     rig.kill_and_restart(1);
     assert!(names(&rig).is_empty());
     assert_eq!(found(&mut rig), (vec!["1".into(), "2".into(), "3".into()], vec![]));
-    assert_eq!(rig.store.durable.rows_of(Space::Prepared), 0);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Prepared), 0);
 }
 
 #[test]

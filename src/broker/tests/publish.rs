@@ -95,7 +95,7 @@ fn a_topic_with_a_wildcard_or_of_the_brokers_own_is_refused() {
         rig.publish(publisher, topic, "x", Qos::AtLeastOnce, 1);
         assert_eq!(outcomes(&mut rig, publisher), [(1, PublishOutcome::TopicInvalid)], "{topic}");
     }
-    assert_eq!(rig.broker.stats().refused_topic, 4);
+    assert_eq!(rig.broker.stats().rejected_topic, 4);
 }
 
 #[test]

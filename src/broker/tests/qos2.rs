@@ -1,4 +1,4 @@
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 
 use super::*;
 
@@ -108,7 +108,7 @@ fn a_release_leaves_after_the_receipt_is_durable_and_the_message_is_settled() {
     completed(&mut rig, conn, 1);
     assert_eq!(rig.store.last_is_urgent(), Some(false));
     rig.settle_store();
-    assert_eq!(rig.store.durable.rows_of(Space::OutboundQos2), 0);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::OutboundQos2), 0);
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn a_refused_delivery_leaves_no_row_behind() {
     rig.subscribe(conn, "t", Qos::ExactlyOnce);
     rig.publish(conn, "t", "x", Qos::ExactlyOnce, 1);
     rig.send(conn, ClientCommand::Settle { delivery: id(1), accepted: false });
-    assert_eq!(rig.store.durable.rows_of(Space::OutboundQos2), 0);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::OutboundQos2), 0);
     assert_eq!(rig.queue("a").messages, 0);
 }
 

@@ -1,5 +1,5 @@
-use tidegate_model::storage::Space;
-use tidegate_model::{QueueDef, Recovered};
+use tidegate_model::storage::RowSpace;
+use tidegate_model::{QueueDef, RecoveredState};
 
 use super::*;
 
@@ -23,7 +23,7 @@ pub(super) fn consumer(n: u32) -> ConsumeRequest {
 /// A broker with these definitions, started.
 pub(super) fn rig_with(defs: Vec<QueueDef>) -> Rig {
     let mut rig = Rig::with(BrokerConfig { queue_defs: defs, ..BrokerConfig::default() });
-    rig.broker.restore(Recovered::default(), rig.now()).unwrap();
+    rig.broker.restore(RecoveredState::default(), rig.now()).unwrap();
     rig.turn();
     rig
 }
@@ -129,7 +129,7 @@ fn the_queue_outlives_its_consumers() {
     rig.kill_and_restart(1);
     let worker = rig.worker("w");
     assert_eq!(rig.drain(worker), ["1"]);
-    assert_eq!(rig.store.durable.rows_of(Space::NamedQueue), 1);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::NamedQueue), 1);
 }
 
 #[test]

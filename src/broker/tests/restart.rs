@@ -1,5 +1,5 @@
-use tidegate_model::storage::Space;
-use tidegate_model::{QueueId, Recovered};
+use tidegate_model::storage::RowSpace;
+use tidegate_model::{QueueId, RecoveredState};
 
 use super::*;
 
@@ -118,7 +118,7 @@ fn leftovers_without_an_owner_are_deleted() {
     let (conn, _) = rig.durable("a");
     rig.subscribe(conn, "$share/g/t", Qos::AtLeastOnce);
     let session: Vec<_> =
-        rig.store.durable.rows.keys().filter(|(space, _)| *space == Space::Session).cloned().collect();
+        rig.store.durable.rows.keys().filter(|(space, _)| *space == RowSpace::Session).cloned().collect();
     for key in &session {
         rig.store.durable.rows.remove(key);
     }
@@ -139,21 +139,29 @@ fn subscriptions_that_narrower_limits_do_not_allow_stay_with_what_waits_for_them
     rig.limits.topic_levels_max = 2;
     rig.kill_and_restart(1);
     let left = |space| rig.store.applied.rows_of(space);
-    assert_eq!((left(Space::Subscription), left(Space::Group), rig.store.applied.queues.len()), (4, 2, 3));
+    assert_eq!(
+        (left(RowSpace::Subscription), left(RowSpace::Group), rig.store.applied.queues.len()),
+        (4, 2, 3)
+    );
     let (conn, _) = rig.durable("a");
     assert_eq!(rig.drain(conn), ["waits", "waits"]);
 }
 
 #[test]
 fn rows_that_cannot_be_read_are_an_error_and_not_a_panic() {
-    for space in
-        [Space::Session, Space::Group, Space::Subscription, Space::Will, Space::Retained, Space::InboundQos2]
-    {
+    for space in [
+        RowSpace::Session,
+        RowSpace::Group,
+        RowSpace::Subscription,
+        RowSpace::Will,
+        RowSpace::Retained,
+        RowSpace::InboundQos2,
+    ] {
         for key in [&b"a"[..], b"\xff\xff\xff\xff\xff", b"$share/g/t", b""] {
             for value in [&b""[..], b"\x01\x05\x00\x00\x00", b"\xff\xff\xff"] {
                 let rows = vec![(space, key.into(), value.into())];
                 let mut broker = Broker::new(BrokerConfig::default(), 1);
-                let recovered = Recovered { rows, ..Recovered::default() };
+                let recovered = RecoveredState { rows, ..RecoveredState::default() };
                 let _ = broker.restore(recovered, Now::default());
             }
         }
@@ -233,6 +241,6 @@ fn the_history_of_a_day_adds_no_commit_and_is_there_after_a_restart() {
     with.settle_store();
     with.kill_and_restart(1);
     let kept =
-        with.store.applied.rows.keys().filter(|(space, key)| *space == Space::Broker && key[0] == b'h');
+        with.store.applied.rows.keys().filter(|(space, key)| *space == RowSpace::Broker && key[0] == b'h');
     assert_eq!(kept.count(), 24);
 }

@@ -1,4 +1,4 @@
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{Overflow, QueueLimits};
 
 use super::*;
@@ -24,7 +24,7 @@ fn a_retained_message_reaches_later_subscribers_and_an_empty_one_removes_it() {
     assert_eq!(delivered[0].subscription_ids.as_deref(), Some(&[9u32][..]));
     rig.retain(publisher, "t/1", "", Qos::AtLeastOnce);
     assert_eq!(rig.deliveries(conn)[0].message.payload(), b"");
-    assert_eq!((rig.broker.gauges().retained, rig.store.durable.rows_of(Space::Retained)), (1, 1));
+    assert_eq!((rig.broker.gauges().retained, rig.store.durable.rows_of(RowSpace::Retained)), (1, 1));
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn retained_messages_are_bounded_and_a_refusal_is_told() {
         outcome: PublishOutcome::QuotaExceeded,
     };
     assert_eq!(format!("{:?}", rig.heard(publisher)), format!("{:?}", [refused]));
-    assert_eq!(rig.broker.stats().retained_refused, 1);
+    assert_eq!(rig.broker.stats().retained_rejected, 1);
 }
 
 const BRIDGE_STATE: &str = "$SYS/broker/connection/dc/state";
@@ -206,7 +206,7 @@ fn the_state_of_a_bridge_is_retained_and_delivered_although_the_limits_allow_not
         subscribe(&mut rig, lamp, "$SYS/broker/connection/+/state", RetainHandling::Send);
         rig.retain(bridge, BRIDGE_STATE, "0", Qos::AtMostOnce);
         assert_eq!(rig.payloads(lamp), ["1", "0"]);
-        assert_eq!(rig.broker.stats().retained_refused, 0);
+        assert_eq!(rig.broker.stats().retained_rejected, 0);
     }
 }
 
@@ -218,7 +218,7 @@ fn the_state_of_a_bridge_takes_no_room_from_clients_whose_own_states_count() {
     for (client, refused) in [("a", 0), ("b", 1)] {
         let conn = rig.transient(client);
         rig.retain(conn, &format!("$SYS/broker/connection/{client}/state"), "1", Qos::AtMostOnce);
-        assert_eq!(rig.broker.stats().retained_refused, refused);
+        assert_eq!(rig.broker.stats().retained_rejected, refused);
     }
 }
 
@@ -295,7 +295,7 @@ fn what_found_no_room_at_a_start_can_be_removed_all_the_same() {
         rig.retain(publisher, topic, "", Qos::AtLeastOnce);
     }
     assert_eq!(
-        rig.store.applied.rows_of(Space::Retained),
+        rig.store.applied.rows_of(RowSpace::Retained),
         0,
         "a start with the old limit would bring it back"
     );

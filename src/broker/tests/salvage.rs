@@ -1,6 +1,6 @@
 //! A start on a store whose rows and queues disagree, as after damage.
 
-use tidegate_model::storage::{Salvage, Space};
+use tidegate_model::storage::{RowSpace, SalvageInfo};
 
 use super::queues::{QUEUE, consumer};
 use super::*;
@@ -21,7 +21,7 @@ fn with_delivery() -> Rig {
 /// Starts a new broker on the store, without its first turn.
 fn restore_damaged(rig: &mut Rig) {
     let mut recovered = rig.store.restart();
-    recovered.salvage = Some(Salvage { first_new: recovered.next_queue, ..Salvage::default() });
+    recovered.salvage = Some(SalvageInfo { first_new: recovered.next_queue, ..SalvageInfo::default() });
     rig.broker = Broker::new(rig.limits.clone(), 8);
     rig.heard.clear();
     rig.broker.restore(recovered, rig.now()).unwrap();
@@ -39,7 +39,7 @@ fn a_session_whose_queue_was_deleted_does_not_come_back() {
     rig.store.durable.queues.clear();
     restore_damaged(&mut rig);
     rig.turn();
-    assert_eq!(rig.store.durable.rows_of(Space::Session), 0);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Session), 0);
     assert!(!rig.durable("a").1);
 }
 
@@ -56,7 +56,7 @@ fn a_delivery_of_qos_2_whose_message_is_gone_is_forgotten() {
         } else {
             rig.kill_and_restart(1);
         }
-        assert_eq!(rig.store.durable.rows_of(Space::OutboundQos2), 0, "{is_damaged}");
+        assert_eq!(rig.store.durable.rows_of(RowSpace::OutboundQos2), 0, "{is_damaged}");
 
         let (conn, _) = rig.durable("a");
         let publisher = rig.transient("p");
@@ -78,7 +78,7 @@ fn a_decided_transaction_whose_effects_are_lost_becomes_dead_letters() {
     rig.transact(conn, ClientCommand::Decide { tag, xid: "x".into(), commit: true });
 
     let rows = std::mem::take(&mut rig.store.durable.rows);
-    prepared.rows.extend(rows.into_iter().filter(|((space, _), _)| *space == Space::Decided));
+    prepared.rows.extend(rows.into_iter().filter(|((space, _), _)| *space == RowSpace::Decided));
     rig.store.durable = prepared;
     restore_damaged(&mut rig);
     rig.turn();
@@ -118,7 +118,7 @@ fn messages_without_an_owner_stay_stored_until_there_may_be_a_queue_for_dead_let
 
 /// Stores the row of a committed transaction whose queue does not exist.
 fn store_move(rig: &mut Rig, version: u8) {
-    rig.store.durable.rows.insert((Space::Moving, 99u32.to_be_bytes().into()), [version].into());
+    rig.store.durable.rows.insert((RowSpace::Moving, 99u32.to_be_bytes().into()), [version].into());
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_committed_transaction_whose_queue_is_gone_is_forgotten() {
     let mut rig = with_delivery();
     store_move(&mut rig, 1);
     rig.kill_and_restart(1);
-    assert_eq!((rig.store.durable.rows_of(Space::Moving), rig.staged_transactions()), (0, 0));
+    assert_eq!((rig.store.durable.rows_of(RowSpace::Moving), rig.staged_transactions()), (0, 0));
     let (conn, _) = rig.durable("a");
     assert_eq!(rig.payloads(conn), ["x"]);
 }

@@ -7,15 +7,15 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tidegate_model::Random;
+use tidegate_model::bridge::placement::{BrokerRanking, fnv};
+use tidegate_model::bridge::sharding::{CHANGE_MESSAGES_MAX, ShardKeySource, ShardingConfig};
+use tidegate_model::bridge::{BRIDGE_PREFIX, state_topic};
 use tidegate_model::limits::{QueueRule, WHOLE_DISK};
-use tidegate_model::link::placement::{Brokers, fnv};
-use tidegate_model::link::sharding::{CHANGE_MESSAGES_MAX, ShardingConfig, TopicKeys};
-use tidegate_model::link::{LINK_PREFIX, state_topic};
 use tidegate_model::status::BrokerShare;
 use tidegate_model::{Durability, Overflow, QueueLimits, TopicRule};
 
 use super::*;
-use crate::links::LinkSession;
+use crate::bridges::LinkSessionConfig;
 
 /// Messages of the random test, if `TIDEGATE_SHARING_MESSAGES` does not say otherwise.
 const MESSAGES_DEFAULT: u32 = 2_000;
@@ -27,7 +27,7 @@ const PATIENCE_SECS: u64 = 180;
 #[derive(Debug)]
 struct Whole(u64);
 
-impl TopicKeys for Whole {
+impl ShardKeySource for Whole {
     fn key(&self, topic: &str) -> (u64, u8) {
         (fnv(topic.as_bytes()) ^ self.0, 1)
     }
@@ -49,7 +49,7 @@ fn queue(broker: &str) -> String {
 /// The broker that has the topic by a list.
 fn master(brokers: &str, topic: &str) -> String {
     let list = list(brokers);
-    let map = Brokers::new(list.iter().map(|(name, weight)| (&**name, *weight)));
+    let map = BrokerRanking::new(list.iter().map(|(name, weight)| (&**name, *weight)));
     list[map.master(fnv(topic.as_bytes()), 1, 0).unwrap()].0.to_string()
 }
 
@@ -74,7 +74,7 @@ impl Rig {
                 ..SubscribeOptions::default()
             },
         };
-        let session = |client_id: String, wanted: &str, priority| LinkSession {
+        let session = |client_id: String, wanted: &str, priority| LinkSessionConfig {
             client_id: client_id.into(),
             filters: vec![filter(wanted)],
             exclusions: vec![],
@@ -92,7 +92,7 @@ impl Rig {
                 session(own + ":high", "alarm/#", None),
             ]
         };
-        let sessions: Vec<LinkSession> = names.iter().flat_map(|name| of_broker(name)).collect();
+        let sessions: Vec<LinkSessionConfig> = names.iter().flat_map(|name| of_broker(name)).collect();
         let now = self.now();
         self.broker.prepare_links(&sessions, now);
         let wanted = ShardingConfig {
@@ -113,7 +113,7 @@ impl Rig {
 
     /// Its link is there, and says whether it is up.
     fn tell(&mut self, link: ConnId, broker: &str, is_up: bool) {
-        let topic = state_topic(queue(broker).strip_prefix(LINK_PREFIX).unwrap());
+        let topic = state_topic(queue(broker).strip_prefix(BRIDGE_PREFIX).unwrap());
         self.retain(link, &topic, if is_up { "1" } else { "0" }, Qos::AtMostOnce);
     }
 
@@ -317,7 +317,7 @@ fn other_rules_wait_for_what_is_older_however_long_the_queues_are() {
     rig.share("a b", 0);
     let count = CHANGE_MESSAGES_MAX as u32 + 5;
     let by = |mark: u64, topic: &str| {
-        let map = Brokers::new([("a", 1), ("b", 1)]);
+        let map = BrokerRanking::new([("a", 1), ("b", 1)]);
         map.master(fnv(topic.as_bytes()) ^ mark, 1, 0).unwrap()
     };
     let topic = (0..).map(|n| format!("t/{n}")).find(|topic| (by(0, topic), by(7, topic)) == (0, 1)).unwrap();

@@ -1,7 +1,7 @@
 //! Operators read and purge the queues of sessions and shared subscriptions.
 
 use super::*;
-use crate::operate::{Condition, Found, OperateError, SearchAction, SearchRange};
+use crate::operate::{OperateError, SearchAction, SearchCondition, SearchRange, SearchResult};
 
 const SHARED: &str = "$share/g/cmd";
 
@@ -12,9 +12,9 @@ impl Rig {
         name: &str,
         action: SearchAction<'_>,
         range: SearchRange,
-    ) -> Result<Found, OperateError> {
+    ) -> Result<SearchResult, OperateError> {
         let call = |_| {
-            let found = self.broker.search(name, &Condition::default(), action, range, self.now());
+            let found = self.broker.search(name, &SearchCondition::default(), action, range, self.now());
             self.turn();
             found.transpose()
         };

@@ -240,7 +240,7 @@ fn a_commit_settles_what_was_delivered_before_its_queue_went_to_disk() {
         }
         assert!(rig.queue(queue).id.is_some(), "{filter}");
         assert_eq!(rig.commit_transaction(reader, T), TransactOutcome::Done);
-        assert_eq!((rig.queue(queue).inflight, rig.queue(queue).messages), (0, 998), "{filter}");
+        assert_eq!((rig.queue(queue).in_flight, rig.queue(queue).messages), (0, 998), "{filter}");
     }
 }
 
@@ -275,7 +275,7 @@ fn one_refused_message_refuses_the_whole_and_what_was_planned_may_exceed_a_bound
     rig.begin(publisher, T);
     rig.act_publish(publisher, T, OTHER, "y");
     rig.act_publish(publisher, T, QUEUE, "4");
-    let refused = TransactOutcome::Refused(PublishOutcome::QuotaExceeded);
+    let refused = TransactOutcome::Rejected(PublishOutcome::QuotaExceeded);
     assert_eq!(rig.commit_transaction(publisher, T), refused);
     assert_eq!((rig.queue(OTHER).messages, rig.queue(QUEUE).messages), (1, 3));
     assert_eq!(rig.commit_transaction(publisher, T), TransactOutcome::Unknown);
@@ -338,7 +338,7 @@ fn a_commit_whose_last_values_find_no_room_is_refused_and_never_loses_a_message(
     };
     assert_eq!(commit(&mut rig, ["a", "a"]), TransactOutcome::Done);
     assert_eq!(rig.drain(reader), ["a", "a"]);
-    assert_eq!(commit(&mut rig, ["a", "c"]), TransactOutcome::Refused(PublishOutcome::QuotaExceeded));
+    assert_eq!(commit(&mut rig, ["a", "c"]), TransactOutcome::Rejected(PublishOutcome::QuotaExceeded));
     assert!(rig.drain(reader).is_empty());
 }
 

@@ -1,4 +1,4 @@
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 
 use super::queues::QUEUE;
 use super::*;
@@ -53,7 +53,7 @@ fn what_does_not_fit_in_memory_waits_in_the_store_and_arrives_in_order_after_one
     assert_eq!(rig.commit_transaction(worker, T), TransactOutcome::Done);
     assert_eq!(rig.drain(worker), (0..700).map(text).collect::<Vec<_>>());
     assert_eq!((rig.staged_transactions(), rig.store_bytes_in_memory()), (0, 0));
-    assert_eq!(rig.store.applied.rows_of(Space::Moving), 0);
+    assert_eq!(rig.store.applied.rows_of(RowSpace::Moving), 0);
     assert_eq!(rig.queue(QUEUE).messages, 0);
 }
 
@@ -106,7 +106,7 @@ fn a_transaction_whose_subscribers_have_outgrown_the_wal_is_refused_whole() {
         rig.act_publish(publisher, T, "t", &n.to_string());
     }
     subscribe_many(&mut rig, 50);
-    let refused = TransactOutcome::Refused(PublishOutcome::QuotaExceeded);
+    let refused = TransactOutcome::Rejected(PublishOutcome::QuotaExceeded);
     assert_eq!(rig.commit_transaction(publisher, T), refused);
     assert!(!rig.broker.queues().any(|queue| queue.messages > 0));
 }
@@ -236,7 +236,7 @@ fn the_part_in_the_store_is_bounded_for_one_and_for_all() {
 #[test]
 fn a_commit_to_more_queues_than_there_may_be_is_refused_however_large_it_is() {
     for (queues, expected) in
-        [(10, TransactOutcome::Done), (11, TransactOutcome::Refused(PublishOutcome::QuotaExceeded))]
+        [(10, TransactOutcome::Done), (11, TransactOutcome::Rejected(PublishOutcome::QuotaExceeded))]
     {
         let mut rig = Rig::with(BrokerConfig {
             transaction_bytes_max: 1,
@@ -293,7 +293,7 @@ fn what_is_prepared_stays_in_the_store_across_restarts_and_arrives_in_order_when
         assert_eq!(rig.drain(worker), (0..700).map(text).collect::<Vec<_>>());
         assert_eq!((rig.staged_transactions(), rig.store_bytes_in_memory()), (0, 0));
         let left = |space| rig.store.applied.rows_of(space);
-        assert_eq!((left(Space::Prepared), left(Space::Moving)), (0, 0));
+        assert_eq!((left(RowSpace::Prepared), left(RowSpace::Moving)), (0, 0));
     }
 }
 
@@ -312,7 +312,7 @@ fn what_is_prepared_and_rolled_back_or_refused_leaves_nothing_in_the_store() {
         assert_eq!(rig.transact(manager, decide(false)), TransactOutcome::Done);
         assert_eq!((rig.staged_transactions(), rig.store_bytes_in_memory()), (0, 0));
         assert_eq!(rig.store.applied.queues.len(), rig.broker.queues().filter(|q| q.id.is_some()).count());
-        assert_eq!(rig.store.applied.rows_of(Space::Prepared), 0);
+        assert_eq!(rig.store.applied.rows_of(RowSpace::Prepared), 0);
     }
 }
 
@@ -349,7 +349,7 @@ fn a_prepared_transaction_whose_subscribers_have_outgrown_the_wal_stays_prepared
     }
     assert_eq!(rig.transact(publisher, prepare()), TransactOutcome::Done);
     subscribe_many(&mut rig, 50);
-    let refused = TransactOutcome::Refused(PublishOutcome::QuotaExceeded);
+    let refused = TransactOutcome::Rejected(PublishOutcome::QuotaExceeded);
     assert_eq!(rig.transact(publisher, decide(true)), refused);
     assert!(!rig.broker.queues().any(|queue| queue.messages > 0));
 

@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use tidegate_access::RuleSet;
 use tidegate_access::policy::AccessRules;
+use tidegate_model::bridge::VIA_PROPERTY;
 use tidegate_model::limits::QueueRule;
-use tidegate_model::link::VIA_PROPERTY;
 use tidegate_model::message::MessageId;
 use tidegate_model::message::dead_letter::{DETAIL, REASON};
-use tidegate_model::pack::{self, Head, Item, Writer};
+use tidegate_model::pack::{self, MessageToPack, PackHead, Writer};
 use tidegate_model::status::{FailingSite, UnpackStatus};
 use tidegate_model::{Overflow, QueueLimits};
 
 use super::*;
-use crate::Handled;
+use crate::CommandOutcome;
 
 const TOPIC: &str = "sites/17/pack";
 const ACCEPTED: PublishOutcome = PublishOutcome::Accepted;
@@ -34,17 +34,17 @@ fn with_small_queue(overflow: Overflow, client: &str) -> BrokerConfig {
     BrokerConfig { queue_rules: vec![QueueRule { client_pattern: client.into(), limits: small }], ..limits() }
 }
 
-fn head(queue: &str) -> Head {
-    Head { queue: queue.into(), via: None, ..Head::default() }
+fn head(queue: &str) -> PackHead {
+    PackHead { queue: queue.into(), via: None, ..PackHead::default() }
 }
 
 /// The number 0 stands for no id.
-fn item<'a>(number: u64, topic: &'a str, payload: &'a [u8]) -> Item<'a> {
+fn item<'a>(number: u64, topic: &'a str, payload: &'a [u8]) -> MessageToPack<'a> {
     let id = (number > 0).then_some(MessageId { run: 7, number });
-    Item { topic, payload, qos: Qos::AtLeastOnce, id, ..Item::default() }
+    MessageToPack { topic, payload, qos: Qos::AtLeastOnce, id, ..MessageToPack::default() }
 }
 
-fn pack_of(head: &Head, items: &[Item<'_>]) -> Vec<u8> {
+fn pack_of(head: &PackHead, items: &[MessageToPack<'_>]) -> Vec<u8> {
     let mut writer = Writer::new(head);
     for item in items {
         writer.push(item).unwrap();
@@ -170,7 +170,8 @@ fn only_what_was_seen_on_the_same_topic_and_queue_is_dropped_after_a_restart_too
     let (gateway, app) = rig.restart_datacenter();
     assert_eq!(rig.send_pack(gateway, &numbered("dc", [2, 5, 6, 3])), [ACCEPTED]);
     rig.send_pack(gateway, &numbered("dc:high", [1]));
-    let other_run = Item { id: Some(MessageId { run: 8, number: 1 }), ..item(0, "sites/17/a", b"run") };
+    let other_run =
+        MessageToPack { id: Some(MessageId { run: 8, number: 1 }), ..item(0, "sites/17/a", b"run") };
     let without_id = item(0, "sites/17/a", b"no id");
     for _ in 0..2 {
         _ = rig.send_pack(gateway, &pack_of(&head("dc"), &[other_run, without_id]));
@@ -185,13 +186,13 @@ fn only_what_was_seen_on_the_same_topic_and_queue_is_dropped_after_a_restart_too
 #[test]
 fn a_resent_value_comes_out_whatever_is_retained_here_unless_the_gateway_has_a_newer_one() {
     let (mut rig, gateway, app) = Rig::datacenter(limits());
-    let value = |number: u64, payload: &'static str| Item {
+    let value = |number: u64, payload: &'static str| MessageToPack {
         retain: true,
         ..item(number, "sites/17/state", payload.as_bytes())
     };
     let resent = |number: u64, payload| value(MessageId::RESENT_ABOVE + number, payload);
-    let expiring = |number: u64| Item { expiry_secs: Some(60), ..resent(number, "on") };
-    let packs: [&[Item<'_>]; 8] = [
+    let expiring = |number: u64| MessageToPack { expiry_secs: Some(60), ..resent(number, "on") };
+    let packs: [&[MessageToPack<'_>]; 8] = [
         &[value(1, "on"), value(2, "on")],
         &[resent(1, "on"), value(3, "off")],
         // The same after a lost acknowledgement. The copy must not replace the newer value.
@@ -201,7 +202,7 @@ fn a_resent_value_comes_out_whatever_is_retained_here_unless_the_gateway_has_a_n
         &[resent(5, "")],
         &[resent(6, "")],
         // The gateway has had a newer value before it sent this copy.
-        &[Item { retain: false, ..resent(7, "off") }],
+        &[MessageToPack { retain: false, ..resent(7, "off") }],
     ];
     for items in packs {
         assert_eq!(rig.send_pack(gateway, &pack_of(&head("dc"), items)), [ACCEPTED]);
@@ -217,8 +218,8 @@ fn a_message_comes_out_as_if_bridged_and_is_never_unpacked_again() {
         ..limits()
     });
     let inner = numbered("dc", [9]);
-    let state = Item { retain: true, expiry_secs: Some(60), ..item(1, "sites/17/state", b"on") };
-    let head = Head { via: Some("gateway-17".into()), ..head("dc") };
+    let state = MessageToPack { retain: true, expiry_secs: Some(60), ..item(1, "sites/17/state", b"on") };
+    let head = PackHead { via: Some("gateway-17".into()), ..head("dc") };
     rig.send_pack(gateway, &pack_of(&head, &[state, item(2, "sites/17/x/pack", &inner)]));
     let [state, nested] = &rig.deliveries(app)[..] else { panic!("two messages") };
     assert_eq!(property(&state.message, VIA_PROPERTY).as_deref(), Some("gateway-17"));
@@ -293,7 +294,7 @@ fn a_pack_waits_for_a_queue_that_blocks() {
     rig.send_pack(gateway, &numbered("dc", 1..=2));
     let next = numbered("dc", [3]);
     let handled = rig.broker.handle_or_wait(gateway, rig.pack_command(TOPIC, &next), false, rig.now());
-    assert!(matches!(handled, Handled::NotNow(_)));
+    assert!(matches!(handled, CommandOutcome::NotNow(_)));
     assert_eq!(rig.drain(app), texts(1..=2));
     assert_eq!((rig.send_pack_patiently(gateway, &next), rig.drain(app)), (0, texts(3..=3)));
 }
@@ -301,14 +302,14 @@ fn a_pack_waits_for_a_queue_that_blocks() {
 #[test]
 fn a_bridge_takes_back_what_it_brought_in_a_pack_and_a_client_with_no_local_does_not() {
     let mut rig = Rig::with(with_small_queue(Overflow::Reject, "$bridge/*"));
-    rig.broker.links_mut().set_gateway("unpacker");
+    rig.broker.bridge_services_mut().set_gateway("unpacker");
     let bridge = rig.bridge();
     let gateway = rig.transient("gateway");
     let options = SubscribeOptions { qos: Qos::AtLeastOnce, no_local: true, ..SubscribeOptions::default() };
     for conn in [bridge, gateway] {
         rig.subscribe_with(conn, "sites/#", options, None);
     }
-    let head = Head { via: Some("unpacker".into()), ..head("dc") };
+    let head = PackHead { via: Some("unpacker".into()), ..head("dc") };
     rig.send(gateway, rig.pack_command(TOPIC, &numbered("dc", [1])));
     rig.send(bridge, rig.pack_command(TOPIC, &pack_of(&head, &[item(2, "sites/17/a", b"2")])));
     assert_eq!(rig.payloads(gateway), ["2"]);

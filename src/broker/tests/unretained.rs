@@ -1,7 +1,7 @@
 //! Messages with RETAIN for which the retained values have no room.
 
 use tidegate_model::api::RetainHandling;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 
 use super::*;
 
@@ -66,7 +66,7 @@ fn a_message_of_a_bridge_is_delivered_with_the_commands_behind_it() {
         rig.publish(bridge, "t/image", "next", Qos::AtLeastOnce, 2);
         assert_eq!(outcomes(&mut rig, bridge), [PublishOutcome::Accepted; 2]);
         assert_eq!(rig.drain(lamp), [grown(), "next".to_owned()]);
-        assert_eq!(rig.broker.stats().retained_refused, 1);
+        assert_eq!(rig.broker.stats().retained_rejected, 1);
     }
 }
 
@@ -247,7 +247,7 @@ fn a_message_without_room_keeps_retain_as_published() {
 fn the_mark_of_an_older_store_covers_only_the_messages_from_before_the_upgrade() {
     let mut rig = Rig::new();
     let before = rig.message("t/a", "queued", Qos::AtLeastOnce, true);
-    rig.broker.dispatcher.journal.put(Space::Broker, (*b"unpack/not-retained").into(), Box::default());
+    rig.broker.dispatcher.journal.put(RowSpace::Broker, (*b"unpack/not-retained").into(), Box::default());
     let publisher = rig.transient("p");
     rig.retain(publisher, "commit", "1", Qos::AtLeastOnce);
     rig.kill_and_restart(1);
@@ -265,10 +265,10 @@ fn a_command_is_new_again_after_its_deletion() {
     let (mut rig, lamp) = site(tight());
     let bridge = bridge(&mut rig);
     rig.retain(bridge, "t/b", "open", Qos::AtLeastOnce);
-    let rows = rig.store.durable.rows_of(Space::Broker);
+    let rows = rig.store.durable.rows_of(RowSpace::Broker);
     rig.retain(bridge, "t/b", "", Qos::AtLeastOnce);
     rig.advance_secs(3600);
-    assert_eq!(rig.store.durable.rows_of(Space::Broker), rows - 1);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Broker), rows - 1);
 
     replay(&mut rig, bridge, "t/b", "open");
     assert_eq!(rig.drain(lamp), ["open", "", "open"]);
@@ -312,7 +312,7 @@ fn a_sensor_outdates_its_unloaded_value_without_a_commit_for_each_reading() {
 
     rig.auto = true;
     rig.advance_secs(3600);
-    assert_eq!(rig.store.durable.rows_of(Space::Retained), 1);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Retained), 1);
 }
 
 #[test]
@@ -322,7 +322,7 @@ fn an_acknowledged_message_has_deleted_its_unloaded_value() {
     rig.retain(bridge, topic, "new", Qos::AtLeastOnce);
 
     assert_eq!(outcomes(&mut rig, bridge), [PublishOutcome::NoSubscribers]);
-    assert_eq!(rig.store.durable.rows_of(Space::Retained), 1);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Retained), 1);
 }
 
 #[test]
@@ -330,7 +330,7 @@ fn a_copy_that_differs_only_in_its_path_mark_is_no_news() {
     let (mut rig, lamp) = site(BrokerConfig::default());
     let bridge = bridge(&mut rig);
     for mark in ["central", "central#0123abcd"] {
-        let user = vec![(tidegate_model::link::VIA_PROPERTY.into(), mark.into())];
+        let user = vec![(tidegate_model::bridge::VIA_PROPERTY.into(), mark.into())];
         let properties = tidegate_model::Properties { user, ..Default::default() };
         let copy = rig.message("t/b", "open", Qos::AtLeastOnce, true).with_properties(properties);
         replay_message(&mut rig, bridge, copy);

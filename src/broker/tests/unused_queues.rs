@@ -1,6 +1,6 @@
 //! Empty named queues give way to new ones at a limit.
 
-use tidegate_model::{QueueDef, Recovered};
+use tidegate_model::{QueueDef, RecoveredState};
 
 use super::queues::consumer;
 use super::*;
@@ -90,7 +90,7 @@ fn a_restored_queue_counts_as_unused_since_the_start() {
 fn a_queue_with_a_message_a_subscriber_or_a_definition_stays() {
     let queue_defs = vec![QueueDef { name: "defined".into(), ..QueueDef::default() }];
     let mut rig = Rig::with(BrokerConfig { named_queues_max: 4, queue_defs, ..BrokerConfig::default() });
-    rig.broker.restore(Recovered::default(), rig.now()).unwrap();
+    rig.broker.restore(RecoveredState::default(), rig.now()).unwrap();
     rig.visit("dead-letters");
     assert!(rig.accepts_job_for("full"));
     let (offline, _) = rig.durable("offline");
@@ -145,7 +145,7 @@ fn the_queues_of_a_commit_do_not_displace_each_other() {
     for name in ["a", "b", "c"] {
         rig.act_publish(shop, T, &format!("$queue/{name}"), "1");
     }
-    assert_eq!(rig.commit_transaction(shop, T), TransactOutcome::Refused(PublishOutcome::QuotaExceeded));
+    assert_eq!(rig.commit_transaction(shop, T), TransactOutcome::Rejected(PublishOutcome::QuotaExceeded));
     assert!(rig.accepts_job_for("new"));
 }
 

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use tidegate_model::QueueDef;
-use tidegate_model::message::fields::Dated;
+use tidegate_model::message::fields::DatedMessage;
 
 use super::queues::{QUEUE, consumer};
 use super::*;
@@ -11,7 +11,7 @@ use super::*;
 struct Contains(&'static str);
 
 impl Selector for Contains {
-    fn wants(&self, Dated(message, _): Dated<'_>, _: u32) -> bool {
+    fn wants(&self, DatedMessage(message, _): DatedMessage<'_>, _: u32) -> bool {
         String::from_utf8_lossy(message.payload()).contains(self.0)
     }
 

@@ -1,7 +1,7 @@
 mod relaxed;
 
 use tidegate_model::limits::WHOLE_DISK;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{Capacity, Durability, TopicRule};
 
 use super::*;
@@ -33,10 +33,10 @@ fn a_will_is_durable_before_the_client_is_welcomed_and_goes_with_a_clean_end() {
     });
     assert!(rig.heard(conn).is_empty());
     rig.settle_store();
-    assert_eq!(rig.store.durable.rows_of(Space::Will), 1);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Will), 1);
     rig.goodbye(conn);
     rig.settle_store();
-    assert_eq!(rig.store.durable.rows_of(Space::Will), 0);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Will), 0);
     assert!(rig.payloads(watcher).is_empty());
 }
 
@@ -65,7 +65,7 @@ fn a_lost_connection_publishes_the_will_once() {
         rig.advance_secs(1000);
         assert_eq!(rig.drain(watcher), ["gone"]);
     }
-    assert_eq!(rig.store.durable.rows_of(Space::Will), 0);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Will), 0);
     assert_eq!(rig.broker.stats().wills, 2);
 }
 
@@ -158,7 +158,7 @@ fn after_a_restart_the_will_of_a_client_that_stays_away_is_published() {
     assert!(rig.payloads(observer).is_empty());
     rig.advance_secs(1);
     assert_eq!(rig.drain(observer), ["gone"]);
-    assert_eq!(rig.store.durable.rows_of(Space::Will), 0);
+    assert_eq!(rig.store.durable.rows_of(RowSpace::Will), 0);
     let _ = back;
 }
 
@@ -259,7 +259,11 @@ fn wills_after_kill(before: &[&str], after: &[&str]) -> Vec<String> {
         log_in(&mut rig, login);
     }
     rig.advance_secs(30);
-    assert_eq!(rig.store.durable.rows_of(Space::Will), after.len(), "each connected client keeps its will");
+    assert_eq!(
+        rig.store.durable.rows_of(RowSpace::Will),
+        after.len(),
+        "each connected client keeps its will"
+    );
     rig.drain(watcher)
 }
 

@@ -4,7 +4,7 @@ use tidegate_model::Now;
 use tidegate_model::api::TransactOutcome;
 
 use super::owners::ClientDecision;
-use super::prepared::{Part, PreparedStatus};
+use super::prepared::{PreparedAction, PreparedStatus};
 use crate::Broker;
 
 impl Broker {
@@ -22,7 +22,8 @@ impl Broker {
     /// All prepared transactions, by name.
     pub fn prepared_transactions(&self) -> impl Iterator<Item = PreparedStatus> + '_ {
         self.transactions.prepared.open.iter().map(|(xid, prepared)| {
-            let publishes = prepared.parts.iter().filter(|part| matches!(part, Part::Publish(_))).count();
+            let publishes =
+                prepared.parts.iter().filter(|part| matches!(part, PreparedAction::Publish(_))).count();
             let settles = prepared.parts.len() - publishes;
             let publishes = publishes + prepared.staged.as_ref().map_or(0, |staged| staged.messages);
             PreparedStatus { xid: xid.clone(), since: prepared.since, publishes, settles }

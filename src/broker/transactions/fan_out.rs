@@ -8,7 +8,7 @@
 use tidegate_model::{Message, Page, PublishOutcome};
 
 use crate::dispatch::Dispatcher;
-use crate::journal::{ANSWER_BYTES, BATCH_BYTES_MAX, COPY_BYTES};
+use crate::journal::{BATCH_BYTES_MAX, COPY_BYTES, PENDING_ACK_BYTES};
 use crate::router::{Route, Sink};
 
 /// The most bytes that a record needs to put a message into one queue, without subscription identifiers.
@@ -29,7 +29,7 @@ pub(super) fn bytes(dispatcher: &mut Dispatcher, message: &Message) -> u64 {
 /// commit.
 fn copy_bytes(dispatcher: &Dispatcher, route: &Route) -> u64 {
     let is_offline = matches!(route.sink, Sink::Session(key) if dispatcher.sessions[key].conn().is_none());
-    COPY_BYTES as u64 + if is_offline { 0 } else { ANSWER_BYTES.into() }
+    COPY_BYTES as u64 + if is_offline { 0 } else { PENDING_ACK_BYTES.into() }
 }
 
 /// Rejects messages in memory that have got too many subscribers since they joined their transaction.

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tidegate_model::SessionKey;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 
 use super::Transactions;
-use super::prepared::{DECISIONS_MAX, Part};
+use super::prepared::{DECISIONS_MAX, PreparedAction};
 use crate::dispatch::Dispatcher;
 use crate::session::owner_rows::{read_transaction, transaction_key, user_row};
 
@@ -34,22 +34,22 @@ pub struct ClientDecision {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Owners {
+pub(super) struct TransactionOwners {
     /// The user who prepared each transaction, by the transaction's number.
     users: BTreeMap<u32, Arc<str>>,
     pub(super) decisions: Vec<ClientDecision>,
 }
 
-impl Owners {
+impl TransactionOwners {
     pub(super) fn add(&mut self, dispatcher: &mut Dispatcher, number: u32, key: SessionKey) {
         let Some(user) = dispatcher.sessions[key].user().cloned() else { return };
-        dispatcher.journal.put(Space::Broker, transaction_key(number), user_row(&user));
+        dispatcher.journal.put(RowSpace::Broker, transaction_key(number), user_row(&user));
         self.users.insert(number, user);
     }
 
     pub(super) fn remove(&mut self, dispatcher: &mut Dispatcher, number: u32) {
         if self.users.remove(&number).is_some() {
-            dispatcher.journal.delete(Space::Broker, transaction_key(number));
+            dispatcher.journal.delete(RowSpace::Broker, transaction_key(number));
         }
     }
 
@@ -89,10 +89,10 @@ impl Transactions {
             return true;
         }
         let Some(rights) = dispatcher.sessions[key].rights() else { return true };
-        let is_allowed = |part: &Part| match part {
-            Part::Publish(message) => rights.write(message.topic()).allowed,
-            Part::Settle(..) if owner.is_some() => true,
-            Part::Settle(slot, _) => {
+        let is_allowed = |part: &PreparedAction| match part {
+            PreparedAction::Publish(message) => rights.write(message.topic()).allowed,
+            PreparedAction::Settle(..) if owner.is_some() => true,
+            PreparedAction::Settle(slot, _) => {
                 let group = dispatcher.groups.named_queue_of(slot, &dispatcher.queues);
                 group.is_none_or(|group| rights.reads_all(group.filter()))
             }
@@ -110,7 +110,7 @@ impl Transactions {
     pub(crate) fn delete_leftover_owners(&mut self, dispatcher: &mut Dispatcher) {
         let open: BTreeSet<u32> = self.prepared.open.values().map(|prepared| prepared.number).collect();
         for (number, _) in self.owners.users.iter().filter(|(number, _)| !open.contains(*number)) {
-            dispatcher.journal.delete_leftover(Space::Broker, transaction_key(*number));
+            dispatcher.journal.delete_leftover(RowSpace::Broker, transaction_key(*number));
         }
         self.owners.users.retain(|number, _| open.contains(number));
     }

@@ -9,21 +9,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_model::api::TransactOutcome;
 use tidegate_model::{Message, Now, SessionKey};
 
-use super::on_disk::OnDisk;
-use super::{fan_out, holder};
-use crate::demand::{Demand, Growth, RetainedDemand};
+use super::on_disk::StagedTransactions;
+use super::{fan_out, session_of_delivery};
+use crate::demand::{RetainedDemand, TableGrowth, TransactionDemand};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::publish::backpressure::MayWait;
-use crate::dispatch::publish::rejection::Rejection;
-use crate::origin::{MessageOrigin, NotRetained, Skipping};
-use crate::queue::group::unused::QueueHolds;
-use crate::queue::overflow::Amount;
+use crate::dispatch::publish::backpressure::WaitPolicy;
+use crate::dispatch::publish::rejection::PublishRejection;
+use crate::origin::{MessageOrigin, NotRetained, SkippingQueues};
+use crate::queue::group::unused::QueuePins;
+use crate::queue::overflow::MessageAmount;
 use crate::queue::{Queue, QueueRef};
-use crate::session::transaction::{Action, Settlement, Transaction};
+use crate::session::transaction::{PendingAction, Settlement, Transaction};
 
 /// Why a transaction, or one more message of it, is not accepted now.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum NotAccepted {
+pub(super) enum WaitOrRejection {
     /// The command is to be tried again when there may be room.
     Waits,
     Rejected(TransactOutcome),
@@ -31,17 +31,17 @@ pub(super) enum NotAccepted {
 
 /// A transaction that has passed its check.
 #[derive(Debug, Default)]
-pub(super) struct Checked {
+pub(super) struct CheckedTransaction {
     /// What the whole transaction asks of its queues.
-    pub(super) demand: Demand,
-    pub(super) skipping: Skipping,
+    pub(super) demand: TransactionDemand,
+    pub(super) skipping: SkippingQueues,
     /// For a large transaction, the room among the retained messages that it still needs.
-    pub(super) retained: Option<Growth>,
+    pub(super) retained: Option<TableGrowth>,
 }
 
-impl Checked {
+impl CheckedTransaction {
     /// Records that publishing a part of the transaction has made the retained messages grow.
-    pub(super) fn use_retained(&mut self, growth: Growth) {
+    pub(super) fn use_retained(&mut self, growth: TableGrowth) {
         self.retained = self.retained.map(|needed| needed - growth);
     }
 
@@ -51,58 +51,58 @@ impl Checked {
     }
 }
 
-impl NotAccepted {
+impl WaitOrRejection {
     /// Decides whether the client waits after a `rejection`, and records which queues have no room.
     pub(super) fn after(
-        rejection: &Rejection,
+        rejection: &PublishRejection,
         dispatcher: &mut Dispatcher,
-        may_wait: MayWait,
+        may_wait: WaitPolicy,
         now: Now,
     ) -> Self {
         let waits = dispatcher.waits_for_room(rejection, may_wait);
-        dispatcher.note_no_room(rejection, waits, now.mono);
-        if waits { Self::Waits } else { Self::Rejected(TransactOutcome::Refused(rejection.outcome())) }
+        dispatcher.record_no_room(rejection, waits, now.mono);
+        if waits { Self::Waits } else { Self::Rejected(TransactOutcome::Rejected(rejection.outcome())) }
     }
 }
 
-impl From<TransactOutcome> for NotAccepted {
+impl From<TransactOutcome> for WaitOrRejection {
     fn from(outcome: TransactOutcome) -> Self {
         Self::Rejected(outcome)
     }
 }
 
 /// Checks that the open transaction of the session `key` can be committed or prepared. Changes nothing, except that
-/// it creates named queues. All its queues join `holds`, which must last until the messages are in them.
+/// it creates named queues. All its queues join `pins`, which must last until the messages are in them.
 pub(super) fn check(
     dispatcher: &mut Dispatcher,
     key: SessionKey,
     transaction: &Transaction,
-    on_disk: &OnDisk,
-    holds: &mut QueueHolds,
-    may_wait: MayWait,
+    on_disk: &StagedTransactions,
+    pins: &mut QueuePins,
+    may_wait: WaitPolicy,
     now: Now,
-) -> Result<Checked, NotAccepted> {
+) -> Result<CheckedTransaction, WaitOrRejection> {
     if let Some(rejected) = transaction.rejected {
         return Err(rejected.into());
     }
 
-    let is_gone = |action: &Action| match action {
-        Action::Settle { of, .. } => holder(dispatcher, key, *of).is_none(),
-        Action::Publish(_) => false,
+    let is_gone = |action: &PendingAction| match action {
+        PendingAction::Settle { of, .. } => session_of_delivery(dispatcher, key, *of).is_none(),
+        PendingAction::Publish(_) => false,
     };
     if transaction.actions.iter().any(is_gone) {
         return Err(TransactOutcome::DeliveryUnknown.into());
     }
 
     let origin = dispatcher.origin_of(key);
-    let demand = check_room(dispatcher, transaction, on_disk, origin, holds, now)
-        .map_err(|rejection| NotAccepted::after(&rejection, dispatcher, may_wait, now))?;
+    let demand = check_room(dispatcher, transaction, on_disk, origin, pins, now)
+        .map_err(|rejection| WaitOrRejection::after(&rejection, dispatcher, may_wait, now))?;
 
     let settled = settled(dispatcher, key, transaction);
     let skipping =
         dispatcher.skipping(&demand, |queue| settled.get(&queue).copied().unwrap_or_default(), origin);
     let retained = transaction.staged.as_ref().and_then(|staged| staged.retained.peak());
-    Ok(Checked { demand, skipping, retained })
+    Ok(CheckedTransaction { demand, skipping, retained })
 }
 
 /// What the transaction of the session `key` takes out of each queue that limits it. A worker may put a job back in
@@ -111,20 +111,20 @@ fn settled(
     dispatcher: &Dispatcher,
     key: SessionKey,
     transaction: &Transaction,
-) -> BTreeMap<QueueRef, Amount> {
+) -> BTreeMap<QueueRef, MessageAmount> {
     let mut counted = BTreeSet::new();
-    let mut by_queue = BTreeMap::<QueueRef, Amount>::new();
+    let mut by_queue = BTreeMap::<QueueRef, MessageAmount>::new();
     for action in &transaction.actions {
-        if let Action::Settle { of, delivery, queue, seq, how } = *action
+        if let PendingAction::Settle { of, delivery, queue, seq, how } = *action
             && how != (Settlement::Reject { requeue: true })
             && dispatcher.queues.current(queue).is_some_and(Queue::limits_transactions)
-            && let Some(holder) = holder(dispatcher, key, of)
-            && let Some(slot) = dispatcher.sessions[holder].inflight().get(delivery)
+            && let Some(session_key) = session_of_delivery(dispatcher, key, of)
+            && let Some(slot) = dispatcher.sessions[session_key].in_flight().get(delivery)
             && (slot.queue, slot.seq) == (queue, seq)
             && counted.insert((queue, seq))
         {
             let sum = by_queue.entry(queue).or_default();
-            *sum = *sum + Amount::of_one(slot.size);
+            *sum = *sum + MessageAmount::of_one(slot.size);
         }
     }
     by_queue
@@ -133,20 +133,20 @@ fn settled(
 fn check_room(
     dispatcher: &mut Dispatcher,
     transaction: &Transaction,
-    on_disk: &OnDisk,
+    on_disk: &StagedTransactions,
     origin: MessageOrigin<'_>,
-    holds: &mut QueueHolds,
+    pins: &mut QueuePins,
     now: Now,
-) -> Result<Demand, Rejection> {
+) -> Result<TransactionDemand, PublishRejection> {
     fan_out::check(dispatcher, transaction.messages())?;
-    let mut demand = check_each(dispatcher, transaction.messages(), origin, holds)?;
+    let mut demand = check_each(dispatcher, transaction.messages(), origin, pins)?;
     if let Some(staged) = &transaction.staged {
         // Check one sample for each staged topic too, for new subscribers and for the disks of queues without limits.
-        check_each(dispatcher, staged.topics.iter(), origin, holds)?;
-        staged.hold_queues(&dispatcher.groups, holds);
+        check_each(dispatcher, staged.topics.iter(), origin, pins)?;
+        staged.pin_queues(&dispatcher.groups, pins);
         demand.add_all(&staged.demand);
         if !dispatcher.retained.has_room_for(&staged.retained) {
-            return Err(Rejection::Retained(NotRetained::Limit));
+            return Err(PublishRejection::Retained(NotRetained::Limit));
         }
     } else {
         check_retained(dispatcher, transaction, origin, u64::MAX, now)?;
@@ -163,7 +163,7 @@ pub(super) fn check_retained(
     origin: MessageOrigin<'_>,
     memory_max: u64,
     now: Now,
-) -> Result<RetainedDemand, Rejection> {
+) -> Result<RetainedDemand, PublishRejection> {
     let mut demand = RetainedDemand::default();
     demand.allow_memory(memory_max);
     for message in transaction.messages() {
@@ -173,22 +173,24 @@ pub(super) fn check_retained(
 }
 
 /// Checks that each message alone has room in its queues. An error names all queues that reject any of them. Each
-/// named queue joins `holds`, or the next one could take its place.
+/// named queue joins `pins`, or the next one could take its place.
 pub(super) fn check_each<'a>(
     dispatcher: &mut Dispatcher,
     messages: impl Iterator<Item = &'a Message>,
     origin: MessageOrigin<'_>,
-    holds: &mut QueueHolds,
-) -> Result<Demand, Rejection> {
-    let mut demand = Demand::default();
+    pins: &mut QueuePins,
+) -> Result<TransactionDemand, PublishRejection> {
+    let mut demand = TransactionDemand::default();
     let mut full = BTreeMap::new();
     for message in messages {
         match dispatcher.check_room(message, origin, &mut demand) {
-            Ok(()) => dispatcher.groups.hold(message.topic(), holds),
-            Err(Rejection::Queues(queues)) => full.extend(queues.into_iter().map(|queue| (queue.key, queue))),
+            Ok(()) => dispatcher.groups.pin(message.topic(), pins),
+            Err(PublishRejection::Queues(queues)) => {
+                full.extend(queues.into_iter().map(|queue| (queue.key, queue)))
+            }
             Err(rejection) => return Err(rejection),
         }
     }
-    Rejection::unless_empty(full.into_values().collect())?;
+    PublishRejection::unless_empty(full.into_values().collect())?;
     Ok(demand)
 }

@@ -7,27 +7,27 @@ use std::sync::Arc;
 
 use tidegate_model::limits::DEAD_LETTERS;
 use tidegate_model::message::dead_letter::{CLIENT, DETAIL, ORIGIN, REASON};
-use tidegate_model::refusals::Cause;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::RejectionCause;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{BrokerConfig, Message, Now, Qos, pack};
 
-use super::{Arrival, Unpack, UnpackError};
-use crate::demand::Claim;
+use super::{ReceivedPack, UnpackError, Unpacker};
+use crate::demand::DiskClaim;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::named::dead_letters::{Reason, dead_letter, property};
-use crate::dispatch::publish::backpressure::MayWait;
+use crate::dispatch::named::dead_letters::{DeadLetterReason, dead_letter, property};
+use crate::dispatch::publish::backpressure::WaitPolicy;
 use crate::operate::OperateError;
 
 /// Longest reason in a dead letter, in bytes.
 const DETAIL_BYTES_MAX: usize = 512;
 
-impl Unpack {
+impl Unpacker {
     /// Whether `letter` is a pack that this unpacker has made a dead letter, and so is for
     /// [`retry`](Self::retry).
     pub(crate) fn is_dead_pack(limits: &BrokerConfig, letter: &Message) -> bool {
         limits.is_pack_topic(letter.topic())
-            && property(letter, REASON) == Some(Reason::Pack.text())
+            && property(letter, REASON) == Some(DeadLetterReason::Pack.text())
             && property(letter, ORIGIN).is_none()
     }
 
@@ -47,8 +47,14 @@ impl Unpack {
         };
         let publisher = property(letter, CLIENT).map(connected).transpose()?;
         let pack = pack::read(letter.payload()).map_err(|_| OperateError::BadPack)?;
-        let arrival =
-            Arrival { message: letter, publisher, own_name, may_wait: MayWait::No, is_retry: true, now };
+        let arrival = ReceivedPack {
+            message: letter,
+            publisher,
+            own_name,
+            may_wait: WaitPolicy::No,
+            is_retry: true,
+            now,
+        };
         let queue = pack.head.queue.clone();
         match self.open(dispatcher, &arrival, pack) {
             Ok(rejections) if rejections.count == 0 => {
@@ -67,7 +73,7 @@ impl Unpack {
     pub(super) fn make_dead_letter(
         &mut self,
         dispatcher: &mut Dispatcher,
-        arrival: &Arrival<'_>,
+        arrival: &ReceivedPack<'_>,
         queue: Option<&str>,
         why: &str,
     ) -> Result<(), UnpackError> {
@@ -77,7 +83,7 @@ impl Unpack {
         let memory = letter.memory() as u64;
         dispatcher.journal.split_point();
         let has_disk = dispatcher.named_queue(&target).is_ok_and(|group| {
-            let claim = Claim::new(letter.size(), None);
+            let claim = DiskClaim::new(letter.size(), None);
             !dispatcher.disk().is_full()
                 && dispatcher.disk_shortage(dispatcher.groups[group].queue(), claim).is_none()
         });
@@ -88,14 +94,14 @@ impl Unpack {
         }
         self.unsynced.add(&mut dispatcher.journal, memory);
         self.stats.dead_letters += 1;
-        self.report(dispatcher, arrival, queue, (Cause::BadPack, why.to_string()).into());
+        self.report(dispatcher, arrival, queue, (RejectionCause::BadPack, why.to_string()).into());
         Ok(())
     }
 }
 
 /// Builds the dead letter for a pack, with the reason `why`. It names a publisher to which an ACL applies, so
 /// that a retry can check that client's rights.
-fn letter_of(dispatcher: &Dispatcher, arrival: &Arrival<'_>, why: &str) -> Message {
+fn letter_of(dispatcher: &Dispatcher, arrival: &ReceivedPack<'_>, why: &str) -> Message {
     let mut properties = arrival.message.properties().cloned().unwrap_or_default();
     properties.user.retain(|(name, _)| ![DETAIL, CLIENT].contains(&&**name));
     properties.user.push((DETAIL.into(), why.into()));
@@ -104,5 +110,5 @@ fn letter_of(dispatcher: &Dispatcher, arrival: &Arrival<'_>, why: &str) -> Messa
         properties.user.push((CLIENT.into(), (**publisher.client_id()).into()));
     }
     let date = dispatcher.calendar.date(arrival.now.wall);
-    dead_letter(&arrival.message.with_properties(properties), "", Reason::Pack, 0, date)
+    dead_letter(&arrival.message.with_properties(properties), "", DeadLetterReason::Pack, 0, date)
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use tidegate_model::limits::unpack::FAILING_SITES_MAX;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::status::FailingSite;
 use tidegate_model::{Mono, SharedSort};
 
@@ -33,11 +33,11 @@ struct Failure {
 
 /// The last failure of each site, by the digest of its pack topic.
 #[derive(Debug, Default)]
-pub(super) struct Failing(BTreeMap<u64, Failure>);
+pub(super) struct FailingSites(BTreeMap<u64, Failure>);
 
-impl Failing {
+impl FailingSites {
     /// Records that a pack on `topic` was not accepted, or only in part.
-    pub(super) fn note(&mut self, topic: &str, queue: Option<&str>, reason: &str, now: Mono) {
+    pub(super) fn record(&mut self, topic: &str, queue: Option<&str>, reason: &str, now: Mono) {
         let known = self.0.remove(&digest(topic)).filter(|known| known.is_recent(now));
         if self.0.len() >= FAILING_SITES_MAX {
             self.0.retain(|_, failure| failure.is_recent(now));
@@ -85,17 +85,17 @@ mod tests {
 
     #[test]
     fn the_list_is_bounded_names_the_oldest_and_forgets_sites_that_are_silent() {
-        let mut failing = Failing::default();
+        let mut failing = FailingSites::default();
         let at = |millis| Mono(0).plus_millis(millis);
         for n in 0..2 * FAILING_SITES_MAX as u64 {
-            failing.note(&n.to_string(), None, "why", at(n));
+            failing.record(&n.to_string(), None, "why", at(n));
         }
-        failing.note("0", None, "again", at(5_000));
+        failing.record("0", None, "again", at(5_000));
         let (count, named) = failing.report(at(6_000));
         assert_eq!((count, named.len()), (FAILING_SITES_MAX as u64, NAMED_MAX));
         let first = FailingSite { topic: "0".into(), reason: "again".into(), packs: 2, age_ms: 6_000 };
         assert_eq!(named[0], first);
-        failing.note("new", None, "why", at(FORGET_MILLIS + 4_000));
+        failing.record("new", None, "why", at(FORGET_MILLIS + 4_000));
         assert_eq!(failing.report(at(FORGET_MILLIS + 4_000)).0, 2);
     }
 }

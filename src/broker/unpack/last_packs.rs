@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidegate_model::limits::unpack::STREAMS_MAX;
-use tidegate_model::pack::{self, Outcome, Receipt, Sequence};
+use tidegate_model::pack::{self, PackSequence, Receipt, ReceiptOutcome};
 use tidegate_model::{ClientEvent, Mono, Now, SessionKey};
 
 use super::receipts::message_of;
 use crate::dispatch::{Dispatcher, Timer};
-use crate::retained::Handover;
+use crate::retained::UnpackerHandover;
 
 /// Time between two checks of whether a gateway that has stopped packing can get its final receipt.
 const CHECK_MILLIS: u64 = 500;
@@ -30,10 +30,10 @@ pub(super) struct LastPacks {
 
 #[derive(Debug)]
 struct Waiting {
-    sequence: Sequence,
+    sequence: PackSequence,
     /// The client ID of the bridge that has received the pack.
     bridge: Arc<str>,
-    handover: Handover,
+    handover: UnpackerHandover,
 }
 
 impl LastPacks {
@@ -43,7 +43,7 @@ impl LastPacks {
         &mut self,
         dispatcher: &mut Dispatcher,
         topic: &str,
-        sequence: Sequence,
+        sequence: PackSequence,
         bridge: SessionKey,
         now: Mono,
     ) {
@@ -64,15 +64,16 @@ impl LastPacks {
 
     /// Sends the final receipt to each gateway that has stopped packing, once all its retained values have
     /// left this unpacker. The others are checked again at the next [`Timer::LastPacks`].
-    pub(super) fn answer(&mut self, dispatcher: &mut Dispatcher, now: Now) {
+    pub(super) fn send_receipts(&mut self, dispatcher: &mut Dispatcher, now: Now) {
         self.waiting.retain(|topic, Waiting { sequence, bridge, handover }| {
             let Some(key) = dispatcher.sessions.of_client(bridge) else { return false };
             let Some(parent) = pack::parent(topic) else { return false };
             if !dispatcher.with_retained(now, |retained, cx| retained.hand_over(handover, key, parent, cx)) {
                 return true;
             }
-            let receipt = message_of(topic, &Receipt::new(*sequence, Outcome::Taken(Vec::new())), now.wall);
-            if !dispatcher.answer(key, dispatcher.journal.all(), ClientEvent::PackReceipt(receipt)) {
+            let receipt =
+                message_of(topic, &Receipt::new(*sequence, ReceiptOutcome::Taken(Vec::new())), now.wall);
+            if !dispatcher.send_ack(key, dispatcher.journal.all(), ClientEvent::PackReceipt(receipt)) {
                 dispatcher.journal.make_urgent();
             }
             false

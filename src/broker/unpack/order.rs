@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use tidegate_model::limits::unpack::{BARRIER_MILLIS, INTERRUPTED_PACKS_MAX};
-use tidegate_model::pack::{Entry, Pack};
+use tidegate_model::pack::{Pack, UnpackedMessage};
 use tidegate_model::{ConnId, Message, Mono};
 
-use super::Arrival;
+use super::ReceivedPack;
 use crate::dispatch::Dispatcher;
 
 /// Identifies the packs that must stay in order: those of one connection with the same hash of pack topic and
@@ -31,25 +31,25 @@ pub(super) struct PackPosition {
 /// For each queue of a connected gateway, the rejected pack that must be resent first, and until when later packs
 /// are rejected to keep the order.
 #[derive(Debug, Default)]
-pub(super) struct Barriers(BTreeMap<Stream, (PackPosition, Mono)>);
+pub(super) struct PackBarriers(BTreeMap<Stream, (PackPosition, Mono)>);
 
 /// How many entries of each interrupted pack are done, by the pack's digest. Messages without an ID would
 /// otherwise be published at each attempt.
 #[derive(Debug, Default)]
-pub(super) struct Cursors(BTreeMap<u64, usize>);
+pub(super) struct PackCursors(BTreeMap<u64, usize>);
 
 impl PackPosition {
     /// The position of a pack that has arrived. `None` for an empty pack, for one that nobody resends, and
     /// for one from a bridge: the broker keeps the order of all its rejected messages.
-    pub(super) fn of(dispatcher: &Dispatcher, arrival: &Arrival<'_>, pack: &Pack) -> Option<Self> {
-        let conn = dispatcher.sessions[arrival.answered_client(dispatcher)?].conn()?;
+    pub(super) fn of(dispatcher: &Dispatcher, arrival: &ReceivedPack<'_>, pack: &Pack) -> Option<Self> {
+        let conn = dispatcher.sessions[arrival.acknowledged_client(dispatcher)?].conn()?;
         let stream = (conn, digest((arrival.message.topic(), &pack.head.queue)));
         let offset = pack.piece.map_or(0, |piece| piece.offset);
         Some(Self { stream, first: digest_of_entry(pack.entries.first()?), offset })
     }
 }
 
-impl Barriers {
+impl PackBarriers {
     /// Has the later packs of the same queue rejected until the rejected pack at `position` comes again, for a
     /// limited time.
     pub(super) fn raise(&mut self, position: PackPosition, now: Mono) {
@@ -64,9 +64,9 @@ impl Barriers {
     /// time is over.
     pub(super) fn stops(&mut self, position: Option<&PackPosition>, pack: &Pack, now: Mono) -> bool {
         let Some(position) = position else { return false };
-        let Some((refused, until)) = self.0.get(&position.stream) else { return false };
-        let is_resent = position.offset <= refused.offset
-            && pack.entries.iter().any(|entry| digest_of_entry(entry) == refused.first);
+        let Some((rejected, until)) = self.0.get(&position.stream) else { return false };
+        let is_resent = position.offset <= rejected.offset
+            && pack.entries.iter().any(|entry| digest_of_entry(entry) == rejected.first);
         let stops = !is_resent && now < *until;
         if !stops {
             self.0.remove(&position.stream);
@@ -75,7 +75,7 @@ impl Barriers {
     }
 }
 
-impl Cursors {
+impl PackCursors {
     /// How many entries of the pack were handled before an earlier attempt to unpack it was interrupted.
     pub(super) fn of(&self, pack: &Message) -> usize {
         if self.0.is_empty() { 0 } else { self.0.get(&digest_of_pack(pack)).copied().unwrap_or(0) }
@@ -95,7 +95,7 @@ impl Cursors {
     }
 }
 
-fn digest_of_entry(entry: &Entry) -> u64 {
+fn digest_of_entry(entry: &UnpackedMessage) -> u64 {
     entry.id.map_or_else(|| digest((&entry.topic, &entry.payload)), digest)
 }
 
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn the_barrier_of_the_oldest_connection_gives_way_at_the_bound() {
-        let mut barriers = Barriers::default();
+        let mut barriers = PackBarriers::default();
         for conn in 0..=INTERRUPTED_PACKS_MAX as u64 {
             barriers.raise(PackPosition { stream: (ConnId(conn), 0), first: 0, offset: 0 }, Mono(0));
         }
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn cursors_are_bounded_and_the_newest_is_kept() {
-        let mut cursors = Cursors::default();
+        let mut cursors = PackCursors::default();
         for n in 0..INTERRUPTED_PACKS_MAX + 10 {
             let pack = Message::new("pack", &n.to_le_bytes(), MessageHead::default());
             cursors.set(&pack, 3);

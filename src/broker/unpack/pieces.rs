@@ -19,8 +19,8 @@ use tidegate_model::limits::unpack::{
     INCOMPLETE_DISK_BYTES_MAX, INCOMPLETE_EXPIRY_MILLIS, INCOMPLETE_IDLE_MILLIS, INCOMPLETE_PER_TOPIC_MAX,
 };
 use tidegate_model::message::MessageId;
-use tidegate_model::pack::{self, Entry, Head, Piece};
-use tidegate_model::storage::{RecoveredQueue, Space, Target, Targets};
+use tidegate_model::pack::{self, PackHead, Piece, UnpackedMessage};
+use tidegate_model::storage::{EnqueueTarget, EnqueueTargets, RecoveredQueue, RowSpace};
 use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
 use tidegate_model::{
     BrokerConfig, DeliveryOptions, Message, MessageHead, Mono, Page, PageRequest, QueueId, Seq, SharedSort,
@@ -46,7 +46,7 @@ const PIN_MILLIS: u64 = 15_000;
 
 /// What the pieces of one message have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key {
+pub(super) struct LargeMessageKey {
     topic: Box<str>,
     queue: Box<str>,
     /// The message's ID, or run 0 and number 0 if it has none: size and checksum tell such messages apart.
@@ -56,7 +56,7 @@ pub(super) struct Key {
 }
 
 /// What became of a piece.
-pub(super) enum Added {
+pub(super) enum PieceOutcome {
     /// The piece is new, and is written with the next batch.
     Stored,
     /// The piece is a duplicate: all its bytes had come before.
@@ -91,16 +91,16 @@ struct Cache {
 
 /// The large messages of which some pieces have arrived, but not all.
 #[derive(Debug, Default)]
-pub(super) struct Pieces {
-    incomplete: BTreeMap<Key, Incomplete>,
+pub(super) struct IncompleteMessages {
+    incomplete: BTreeMap<LargeMessageKey, Incomplete>,
     /// The incomplete messages whose stored pieces are being read, by their queue in the store. A message may
     /// be gone when its page arrives.
-    loading: BTreeMap<QueueId, Key>,
+    loading: BTreeMap<QueueId, LargeMessageKey>,
     has_timer: bool,
     dropped: u64,
 }
 
-impl Pieces {
+impl IncompleteMessages {
     pub(super) fn messages(&self) -> usize {
         self.incomplete.len()
     }
@@ -114,7 +114,7 @@ impl Pieces {
     }
 
     pub(super) fn memory(&self) -> u64 {
-        self.incomplete.keys().map(Key::index_bytes).sum::<u64>() + self.cached_bytes()
+        self.incomplete.keys().map(LargeMessageKey::index_bytes).sum::<u64>() + self.cached_bytes()
     }
 
     /// Whether [`Timer::Pieces`] is set.
@@ -127,15 +127,15 @@ impl Pieces {
     pub(super) fn add(
         &mut self,
         dispatcher: &mut Dispatcher,
-        key: &Key,
+        key: &LargeMessageKey,
         offset: u32,
         bytes: &[u8],
         now: Mono,
-    ) -> Result<Added, UnpackError> {
+    ) -> Result<PieceOutcome, UnpackError> {
         let offset = offset as usize;
         let len = self.incomplete.get(key).map_or(0, |message| message.len);
         if offset > len {
-            return Ok(Added::Unusable("the pieces before it have expired or never arrived"));
+            return Ok(PieceOutcome::Unusable("the pieces before it have expired or never arrived"));
         }
         // Reset the idle time at each piece, so that the stored ones do not expire while the last waits for room.
         if let Some(message) = self.incomplete.get_mut(key) {
@@ -145,7 +145,7 @@ impl Pieces {
             return self.complete(dispatcher, key, offset, bytes, now);
         }
         let Some(new) = bytes.get(len - offset..).filter(|new| !new.is_empty()) else {
-            return Ok(Added::Known);
+            return Ok(PieceOutcome::Known);
         };
         if dispatcher.disk().is_full() {
             return Err(UnpackError::NoRoom("the disk is full"));
@@ -155,14 +155,14 @@ impl Pieces {
             self.begin(dispatcher, key, now)?;
         }
         self.incomplete.get_mut(key).expect("it has bytes, or has just begun").append(dispatcher, new);
-        Ok(Added::Stored)
+        Ok(PieceOutcome::Stored)
     }
 
     /// Deletes the stored pieces of a message that is unpacked or discarded.
-    pub(super) fn remove(&mut self, dispatcher: &mut Dispatcher, key: &Key) {
+    pub(super) fn remove(&mut self, dispatcher: &mut Dispatcher, key: &LargeMessageKey) {
         let Some(message) = self.incomplete.remove(key) else { return };
         dispatcher.journal.split_point();
-        dispatcher.journal.delete(Space::Broker, row_key(message.queue));
+        dispatcher.journal.delete(RowSpace::Broker, row_key(message.queue));
         dispatcher.journal.delete_queue(message.queue);
         // Wake the waiting packs: the last piece of another message may wait for room in the cache.
         dispatcher.budget.make_room();
@@ -218,7 +218,7 @@ impl Pieces {
         now: Mono,
     ) -> Option<()> {
         let queue = QueueId(u32::from_be_bytes(row.strip_prefix(ROW)?.try_into().ok()?));
-        let key = Key::decode(value).filter(|key| !self.incomplete.contains_key(key))?;
+        let key = LargeMessageKey::decode(value).filter(|key| !self.incomplete.contains_key(key))?;
         let found = find(queue)?;
         let len = found.bytes.saturating_sub(found.messages * u64::from(stored(&[]).size()));
         let lacks_pieces = found.messages + 1 != found.tail;
@@ -238,11 +238,11 @@ impl Pieces {
     fn complete(
         &mut self,
         dispatcher: &mut Dispatcher,
-        key: &Key,
+        key: &LargeMessageKey,
         offset: usize,
         last: &[u8],
         now: Mono,
-    ) -> Result<Added, UnpackError> {
+    ) -> Result<PieceOutcome, UnpackError> {
         let cache = self.incomplete.get_mut(key).and_then(|message| message.cache.as_mut());
         let payload = match cache {
             _ if offset == 0 => last.to_vec(),
@@ -259,14 +259,19 @@ impl Pieces {
         };
         if payload.len() != key.size as usize || pack::checksum(&payload) != key.crc32 {
             self.discard(dispatcher, key);
-            return Ok(Added::Unusable("the checksum of the whole message is wrong"));
+            return Ok(PieceOutcome::Unusable("the checksum of the whole message is wrong"));
         }
-        Ok(Added::Complete(payload))
+        Ok(PieceOutcome::Complete(payload))
     }
 
     /// Reserves room for a large message whose first piece has come, and creates its queue and row in the
     /// store. Idle incomplete messages may be discarded for it.
-    fn begin(&mut self, dispatcher: &mut Dispatcher, key: &Key, now: Mono) -> Result<(), UnpackError> {
+    fn begin(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        key: &LargeMessageKey,
+        now: Mono,
+    ) -> Result<(), UnpackError> {
         // Limit the incomplete messages of one pack topic. A gateway has one for each queue, and any others were
         // left behind when it changed its address.
         let of_topic = || self.incomplete.iter().filter(|(other, _)| other.topic == key.topic);
@@ -283,28 +288,28 @@ impl Pieces {
         }
         let queue = dispatcher.queues.new_id();
         dispatcher.journal.create_queue(queue);
-        dispatcher.journal.put(Space::Broker, row_key(queue), key.encode());
+        dispatcher.journal.put(RowSpace::Broker, row_key(queue), key.encode());
         let cache = self.new_cache(&dispatcher.limits, key, now);
         self.incomplete.insert(key.clone(), Incomplete { queue, count: 0, len: 0, touched: now, cache });
         self.set_timer(dispatcher, now);
         Ok(())
     }
 
-    fn has_room_for(&self, new: &Key, limits: &BrokerConfig) -> bool {
+    fn has_room_for(&self, new: &LargeMessageKey, limits: &BrokerConfig) -> bool {
         let all = || self.incomplete.keys().chain([new]);
-        all().map(Key::index_bytes).sum::<u64>() <= limits.incomplete_index_bytes_max()
+        all().map(LargeMessageKey::index_bytes).sum::<u64>() <= limits.incomplete_index_bytes_max()
             && all().map(|key| u64::from(key.size)).sum::<u64>() <= INCOMPLETE_DISK_BYTES_MAX
     }
 
     /// The messages that have had no piece for so long, the oldest first.
-    fn idle_for(&self, millis: u64, now: Mono) -> Vec<Key> {
+    fn idle_for(&self, millis: u64, now: Mono) -> Vec<LargeMessageKey> {
         let idle = self.incomplete.iter().filter(|(_, message)| now.millis_since(message.touched) >= millis);
         let mut idle: Vec<_> = idle.collect();
         idle.shared_sort_by_key(|(_, message)| message.touched);
         idle.into_iter().map(|(key, _)| key.clone()).collect()
     }
 
-    fn discard(&mut self, dispatcher: &mut Dispatcher, key: &Key) {
+    fn discard(&mut self, dispatcher: &mut Dispatcher, key: &LargeMessageKey) {
         if self.incomplete.contains_key(key) {
             self.dropped += 1;
         }
@@ -320,7 +325,7 @@ impl Pieces {
 
     /// Starts to load the stored pieces of a message into the cache. Does nothing while the cache has no
     /// room.
-    fn start_loading(&mut self, dispatcher: &mut Dispatcher, key: &Key, now: Mono) {
+    fn start_loading(&mut self, dispatcher: &mut Dispatcher, key: &LargeMessageKey, now: Mono) {
         let Some(cache) = self.new_cache(&dispatcher.limits, key, now) else { return };
         let Some(message) = self.incomplete.get_mut(key) else { return };
         message.cache = Some(Cache { is_loading: true, ..cache });
@@ -328,18 +333,19 @@ impl Pieces {
         self.load(dispatcher, key.clone(), queue, 1);
     }
 
-    fn load(&mut self, dispatcher: &mut Dispatcher, key: Key, queue: QueueId, from: Seq) {
+    fn load(&mut self, dispatcher: &mut Dispatcher, key: LargeMessageKey, queue: QueueId, from: Seq) {
         self.loading.insert(queue, key);
         dispatcher.stats.loads += 1;
         let bytes_max = PAGE_BYTES_MAX;
         let messages_max = PAGE_PIECES_MAX;
-        let request = PageRequest { queue, from, bytes_max, messages_max, probe: None, is_browse: false };
+        let request =
+            PageRequest { queue, from, bytes_max, messages_max, skip_condition: None, is_browse: false };
         dispatcher.load_past_consumers(request);
     }
 
     /// Allocates the cache for a message, and evicts those that have been idle longest if necessary. `None`:
     /// pinned or loading messages fill the cache.
-    fn new_cache(&mut self, limits: &BrokerConfig, key: &Key, now: Mono) -> Option<Cache> {
+    fn new_cache(&mut self, limits: &BrokerConfig, key: &LargeMessageKey, now: Mono) -> Option<Cache> {
         while self.cached_bytes() + u64::from(key.size) > limits.piece_cache_bytes_max() {
             let may_go = |cache: &Cache| !cache.is_loading && cache.pinned_until <= now;
             let cached =
@@ -359,8 +365,9 @@ impl Incomplete {
     fn append(&mut self, dispatcher: &mut Dispatcher, bytes: &[u8]) {
         self.count += 1;
         self.len += bytes.len();
-        let target = Target { queue: self.queue, seq: self.count, options: DeliveryOptions::default() };
-        dispatcher.journal.enqueue(stored(bytes), Targets::from_elem(target, 1));
+        let target =
+            EnqueueTarget { queue: self.queue, seq: self.count, options: DeliveryOptions::default() };
+        dispatcher.journal.enqueue(stored(bytes), EnqueueTargets::from_elem(target, 1));
         // Append to the cache unless it is still loading, in which case a later page brings these bytes.
         if let Some(cache) = self.cache.as_mut().filter(|cache| !cache.is_loading) {
             debug_assert!(
@@ -372,8 +379,8 @@ impl Incomplete {
     }
 }
 
-impl Key {
-    pub(super) fn new(topic: &str, head: &Head, entry: &Entry, piece: Piece) -> Self {
+impl LargeMessageKey {
+    pub(super) fn new(topic: &str, head: &PackHead, entry: &UnpackedMessage, piece: Piece) -> Self {
         let id = entry.id.unwrap_or(MessageId { run: 0, number: 0 });
         Self {
             topic: topic.into(),

@@ -3,27 +3,27 @@
 //!
 //! A receipt has QoS 0, joins no queue, and leaves when all that came out of its pack is durable.
 
-use tidegate_model::pack::{self, Head, Outcome, Pack, Receipt, Sequence};
-use tidegate_model::refusals::Cause;
+use tidegate_model::pack::{self, Pack, PackHead, PackSequence, Receipt, ReceiptOutcome};
+use tidegate_model::rejections::RejectionCause;
 use tidegate_model::{ClientEvent, Message, MessageHead, PublishOutcome, Qos, Wall};
 
-use super::streams::Turn;
-use super::unwanted::Unwanted;
-use super::{Arrival, Unacknowledged, Unpack, UnpackError};
+use super::streams::PackOrder;
+use super::unwanted::UnwantedPack;
+use super::{ReceivedPack, UnacknowledgedPack, UnpackError, Unpacker};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::publish::backpressure::MayWait;
+use crate::dispatch::publish::backpressure::WaitPolicy;
 use crate::router::{Route, Sink};
 
-impl Unpack {
+impl Unpacker {
     /// Unpacks a pack that asks for a receipt, if it is the next of its stream and there is room, and sends
     /// the receipt.
     pub(super) fn receive_in_stream(
         &mut self,
         dispatcher: &mut Dispatcher,
-        arrival: &Arrival<'_>,
+        arrival: &ReceivedPack<'_>,
         pack: Pack,
-        sequence: Sequence,
-    ) -> Result<(), Unacknowledged> {
+        sequence: PackSequence,
+    ) -> Result<(), UnacknowledgedPack> {
         // Delay the receipt for an empty `last` pack from a bridge, by which a gateway stops packing, until its
         // retained values have left here. If the gateway is a client here, the messages that it sends singly
         // follow its packs in any case.
@@ -34,16 +34,16 @@ impl Unpack {
             self.last_packs.add(dispatcher, arrival.message.topic(), sequence, bridge, arrival.now.mono);
             return Ok(());
         }
-        let outcome = match self.streams.turn(arrival.message.topic(), sequence) {
-            Turn::Repeated => {
+        let outcome = match self.streams.order_of(arrival.message.topic(), sequence) {
+            PackOrder::Repeated => {
                 self.stats.duplicates += pack.entries.len() as u64;
                 return Ok(());
             }
-            Turn::Gap => {
+            PackOrder::Gap => {
                 self.stats.out_of_sequence += 1;
-                Outcome::OutOfSequence
+                ReceiptOutcome::OutOfSequence
             }
-            Turn::Next => self.take_next(dispatcher, arrival, pack, sequence)?,
+            PackOrder::Next => self.take_next(dispatcher, arrival, pack, sequence)?,
         };
         self.stats.receipts += 1;
         send(dispatcher, arrival, &Receipt::new(sequence, outcome));
@@ -55,12 +55,12 @@ impl Unpack {
     fn take_next(
         &mut self,
         dispatcher: &mut Dispatcher,
-        arrival: &Arrival<'_>,
+        arrival: &ReceivedPack<'_>,
         pack: Pack,
-        sequence: Sequence,
-    ) -> Result<Outcome, Unacknowledged> {
+        sequence: PackSequence,
+    ) -> Result<ReceiptOutcome, UnacknowledgedPack> {
         debug_assert!(
-            self.streams.turn(arrival.message.topic(), sequence) == Turn::Next,
+            self.streams.order_of(arrival.message.topic(), sequence) == PackOrder::Next,
             "I3: the packs of a stream are unpacked in order"
         );
         let head = pack.head.clone();
@@ -74,67 +74,72 @@ impl Unpack {
                     Some(why) => self.reject(dispatcher, arrival, &head.queue, rejections.count, &why),
                     None => self.failing.clear(arrival.message.topic(), &head.queue),
                 }
-                Ok(Outcome::Taken(rejections.list))
+                Ok(ReceiptOutcome::Taken(rejections.list))
             }
             // Let the pack wait while the store is a moment behind. That delays all sites alike, and is not worth
             // sending their packs over the uplinks again.
-            Err(UnpackError::Busy) if arrival.may_wait != MayWait::No => Err(Unacknowledged::Waits),
+            Err(UnpackError::Busy) if arrival.may_wait != WaitPolicy::No => Err(UnacknowledgedPack::Waits),
             Err(UnpackError::Busy) if is_offered_again => {
-                Err(Unacknowledged::Refused(PublishOutcome::QuotaExceeded))
+                Err(UnacknowledgedPack::Rejected(PublishOutcome::QuotaExceeded))
             }
-            Err(UnpackError::Restart(_)) => Ok(Outcome::StartAgain),
+            Err(UnpackError::Restart(_)) => Ok(ReceiptOutcome::StartAgain),
             Err(UnpackError::Unwanted(unwanted)) => {
-                Ok(self.answer_unwanted(dispatcher, arrival, &head, sequence, &unwanted))
+                Ok(self.outcome_if_unwanted(dispatcher, arrival, &head, sequence, &unwanted))
             }
-            Err(error) => Ok(self.answer_no_room(dispatcher, arrival, &head, &error)),
+            Err(error) => Ok(self.outcome_if_no_room(dispatcher, arrival, &head, &error)),
         }
     }
 
     /// Decides the receipt for a pack whose messages have no receiver: "not now" until `subscriber_wait` has
     /// run out, and then "taken", with the pack kept as a dead letter.
-    fn answer_unwanted(
+    fn outcome_if_unwanted(
         &mut self,
         dispatcher: &mut Dispatcher,
-        arrival: &Arrival<'_>,
-        head: &Head,
-        sequence: Sequence,
-        unwanted: &Unwanted,
-    ) -> Outcome {
+        arrival: &ReceivedPack<'_>,
+        head: &PackHead,
+        sequence: PackSequence,
+        unwanted: &UnwantedPack,
+    ) -> ReceiptOutcome {
         // Respond "not now" during `subscriber_wait`, so that the gateway keeps its messages: the consumer may be
         // restarting.
         if self.waits_for_subscriber(&dispatcher.limits, arrival, head, unwanted) {
             let why = unwanted.explain();
-            self.report(dispatcher, arrival, Some(&head.queue), (Cause::PackRejected, why.clone()).into());
-            return Outcome::NotNow(why);
+            self.report(
+                dispatcher,
+                arrival,
+                Some(&head.queue),
+                (RejectionCause::PackRejected, why.clone()).into(),
+            );
+            return ReceiptOutcome::NotNow(why);
         }
         if let Err(error) = self.store_unwanted(dispatcher, arrival, head, unwanted) {
-            return self.answer_no_room(dispatcher, arrival, head, &error);
+            return self.outcome_if_no_room(dispatcher, arrival, head, &error);
         }
         self.streams.advance(arrival.message.topic(), sequence);
-        Outcome::Taken(Vec::new())
+        ReceiptOutcome::Taken(Vec::new())
     }
 
     /// Counts and reports a pack that cannot be stored now. Returns the outcome for its receipt, which tells
     /// the gateway to send it again later.
-    fn answer_no_room(
+    fn outcome_if_no_room(
         &mut self,
         dispatcher: &mut Dispatcher,
-        arrival: &Arrival<'_>,
-        head: &Head,
+        arrival: &ReceivedPack<'_>,
+        head: &PackHead,
         error: &UnpackError,
-    ) -> Outcome {
+    ) -> ReceiptOutcome {
         self.stats.refused += 1;
         let why = self.report_no_room(dispatcher, arrival, Some(&head.queue), error);
-        Outcome::NotNow(why.unwrap_or_else(|| "the unpacker is busy".into()))
+        ReceiptOutcome::NotNow(why.unwrap_or_else(|| "the unpacker is busy".into()))
     }
 }
 
 /// Sends a receipt through the bridge that has received the pack, whatever its `out` rules are. The receipt
 /// for a client's pack goes to the clients that subscribe to the receipt topic.
-fn send(dispatcher: &mut Dispatcher, arrival: &Arrival<'_>, receipt: &Receipt) {
+fn send(dispatcher: &mut Dispatcher, arrival: &ReceivedPack<'_>, receipt: &Receipt) {
     let message = message_of(arrival.message.topic(), receipt, arrival.now.wall);
     if let Some(bridge) = arrival.bridge(dispatcher) {
-        dispatcher.answer(bridge, dispatcher.journal.all(), ClientEvent::PackReceipt(message));
+        dispatcher.send_ack(bridge, dispatcher.journal.all(), ClientEvent::PackReceipt(message));
         return;
     }
     let routes = dispatcher.router.route(message.topic());
@@ -144,7 +149,7 @@ fn send(dispatcher: &mut Dispatcher, arrival: &Arrival<'_>, receipt: &Receipt) {
     };
     let routes: Vec<Route> = routes.iter().filter(is_client).cloned().collect();
     dispatcher.atomically(|dispatcher| dispatcher.pass_on(&routes, &message, None));
-    dispatcher.note_commit(None);
+    dispatcher.on_transaction_commit(None);
 }
 
 pub(super) fn message_of(pack_topic: &str, receipt: &Receipt, now: Wall) -> Message {

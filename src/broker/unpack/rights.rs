@@ -1,35 +1,35 @@
 //! Which messages of a pack may be published.
 
-use tidegate_model::pack::{self, Rejected};
+use tidegate_model::pack::{self, RejectedMessages};
 use tidegate_model::{Message, Properties, topic};
 
-use super::{Arrival, Unpack};
+use super::{ReceivedPack, Unpacker};
 use crate::dispatch::Dispatcher;
 use crate::router::Sink;
 
 /// The allowance for a message's topic and properties, on top of a payload of the largest size.
 const HEAD_BYTES_MAX: u64 = 16 << 10;
 /// A message may use at most the write-ahead log divided by this number: a retained one is written twice.
-const WAL_PART: u64 = 4;
+const WAL_DIVISOR: u64 = 4;
 
 /// The messages of a pack that may not be published.
 #[derive(Debug, Default)]
-pub(super) struct Rejections {
+pub(super) struct RejectedEntries {
     /// The rejections in the form in which a receipt lists them.
-    pub(super) list: Vec<Rejected>,
+    pub(super) list: Vec<RejectedMessages>,
     pub(super) count: usize,
     /// The topic of the first rejected message.
     topic: String,
 }
 
-impl Rejections {
+impl RejectedEntries {
     /// Records that the message at index `at` of the pack is rejected.
     pub(super) fn add(&mut self, at: usize, topic: &str, reason: &str) {
         if self.count == 0 {
             topic.clone_into(&mut self.topic);
         }
         self.count += 1;
-        Rejected::add(&mut self.list, at, reason);
+        RejectedMessages::add(&mut self.list, at, reason);
     }
 
     /// Describes the rejections in a pack of `total` messages for the operator. `None` if there are none.
@@ -40,13 +40,13 @@ impl Rejections {
     }
 }
 
-impl Unpack {
+impl Unpacker {
     /// Checks that a message of a pack may be published. The error is a text for people. It does not name the
     /// message's topic, so that a receipt has few different texts.
     pub(super) fn check_message(
         &self,
         dispatcher: &mut Dispatcher,
-        arrival: &Arrival<'_>,
+        arrival: &ReceivedPack<'_>,
         message: &Message,
     ) -> Result<(), String> {
         let bytes = u64::from(message.size()).saturating_sub(HEAD_BYTES_MAX);
@@ -61,7 +61,7 @@ impl Unpack {
     pub(super) fn check(
         &self,
         dispatcher: &Dispatcher,
-        arrival: &Arrival<'_>,
+        arrival: &ReceivedPack<'_>,
         topic: &str,
         bytes: u64,
     ) -> Result<(), String> {
@@ -70,7 +70,7 @@ impl Unpack {
         if limits.is_receipt_topic(topic) {
             return Err("the topic is reserved for receipts".into());
         }
-        if !pack::may_hold(pack_topic, topic) {
+        if !pack::may_contain(pack_topic, topic) {
             return Err(match pack::parent(pack_topic) {
                 Some(_) if topic == pack_topic => "the topic is that of the pack itself".into(),
                 Some(parent) => format!("the topic is not below {parent}"),
@@ -84,7 +84,7 @@ impl Unpack {
         if arrival.publisher.is_some_and(|key| !dispatcher.sessions[key].may_publish_to(topic)) {
             return Err("the unpacker's ACL does not let the publisher of the pack write to the topic".into());
         }
-        let bytes_max = u64::from(limits.packet_bytes_max).min(limits.wal_bytes / WAL_PART);
+        let bytes_max = u64::from(limits.packet_bytes_max).min(limits.wal_bytes / WAL_DIVISOR);
         if bytes > bytes_max {
             return Err(format!(
                 "the unpacker's limits.packet_max and store.ring allow only {bytes_max} bytes"

@@ -1,45 +1,46 @@
 //! An unpacked message keeps its time, ID, priority and expiry.
 
-use tidegate_model::message::Source;
-use tidegate_model::pack::{self, Entry, Head};
+use tidegate_model::message::GatewayOrigin;
+use tidegate_model::pack::{self, PackHead, UnpackedMessage};
 use tidegate_model::{Calendar, Message, MessageHead, Properties, Qos, Wall};
 
 use super::rights::is_forwarded;
 use crate::dispatch::Dispatcher;
 
 /// What the messages of one pack have in common.
-pub(super) struct Sender {
-    source: Source,
+pub(super) struct PackMetadata {
+    source: GatewayOrigin,
     /// How long ago the pack was made, in milliseconds.
     age_millis: u64,
     now: Wall,
 }
 
-impl Sender {
+impl PackMetadata {
     /// Works out the site, priority and age that all messages of a pack share. `pack` is the message that has
     /// brought the pack, or its dead letter.
-    pub(super) fn new(pack: &Message, head: &Head, calendar: &Calendar, now: Wall) -> Self {
+    pub(super) fn new(pack: &Message, head: &PackHead, calendar: &Calendar, now: Wall) -> Self {
         let site_bytes =
             pack::parent(pack.topic()).and_then(|parent| parent.len().try_into().ok()).unwrap_or(0);
         let age_millis = match head.sequence {
             Some(_) => age_by_expiry(pack, now),
             None => age_by_dates(head, calendar, now),
         };
-        let source = Source { site_bytes, is_high: head.is_high_priority(), ..Source::default() };
+        let source =
+            GatewayOrigin { site_bytes, is_high: head.is_high_priority(), ..GatewayOrigin::default() };
         Self { source, age_millis, now }
     }
 
     /// Turns an entry of the pack into the message to publish, with its original ID and time. The message may
     /// have expired in transit.
-    pub(super) fn message(&self, mut entry: Entry) -> Message {
-        let source = Source { id: entry.id, time: entry.time, ..self.source };
+    pub(super) fn message(&self, mut entry: UnpackedMessage) -> Message {
+        let source = GatewayOrigin { id: entry.id, time: entry.time, ..self.source };
         entry.properties.get_or_insert_default().source = Some(Box::new(source));
         entry.into_message(self.now, self.age_millis)
     }
 }
 
 /// Whether the time in transit has used up the lifetime of a message from the pack with this `head`.
-pub(super) fn is_expired(head: &Head, message: &Message) -> bool {
+pub(super) fn is_expired(head: &PackHead, message: &Message) -> bool {
     let counts_transit = head.sequence.is_some() || head.time.is_some();
     counts_transit && message.expires() == Some(message.published())
 }
@@ -78,7 +79,7 @@ fn age_by_expiry(pack: &Message, now: Wall) -> u64 {
 
 /// The age of a pack without receipts, in milliseconds; 0 unless both clocks are set. Such a pack must not
 /// expire, so it has no expiry interval to tell its age.
-fn age_by_dates(head: &Head, calendar: &Calendar, now: Wall) -> u64 {
+fn age_by_dates(head: &PackHead, calendar: &Calendar, now: Wall) -> u64 {
     let dates = head.time.zip(calendar.true_date(now, now));
     dates.map_or(0, |(made, date)| date.millis_since(made))
 }

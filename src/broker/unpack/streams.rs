@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 
 use tidegate_model::SharedSort;
 use tidegate_model::limits::unpack::{STREAMS_MAX, STREAMS_PER_TOPIC_MAX};
-use tidegate_model::pack::Sequence;
+use tidegate_model::pack::PackSequence;
 
 use super::order::digest;
 
 /// How a pack's number relates to the last accepted pack of its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum PackOrder {
     /// The pack is in order, and may be accepted.
     Next,
     /// The pack was accepted before, or a later one was.
@@ -28,32 +28,36 @@ pub(super) enum Turn {
 #[derive(Clone, Copy, Debug)]
 struct Last {
     number: u64,
-    /// The value of [`Streams::taken`] when the pack was accepted. The lowest marks the longest idle stream.
+    /// The value of [`PackStreams::taken`] when the pack was accepted. The lowest marks the longest idle stream.
     at: u64,
 }
 
 /// The number of the latest accepted pack in each stream (a gateway's numbered series of packs), by the hash
 /// of the pack topic and the stream's ID.
 #[derive(Debug, Default)]
-pub(super) struct Streams {
+pub(super) struct PackStreams {
     last: BTreeMap<(u64, u64), Last>,
     /// The number of packs accepted so far. It serves as a clock to find the stream that has been idle
     /// longest.
     taken: u64,
 }
 
-impl Streams {
-    pub(super) fn turn(&self, topic: &str, Sequence { stream, number, first, .. }: Sequence) -> Turn {
+impl PackStreams {
+    pub(super) fn order_of(
+        &self,
+        topic: &str,
+        PackSequence { stream, number, first, .. }: PackSequence,
+    ) -> PackOrder {
         match self.last.get(&(digest(topic), stream)) {
-            Some(last) if number <= last.number => Turn::Repeated,
-            Some(last) if number - 1 == last.number => Turn::Next,
-            _ if first => Turn::Next,
-            _ => Turn::Gap,
+            Some(last) if number <= last.number => PackOrder::Repeated,
+            Some(last) if number - 1 == last.number => PackOrder::Next,
+            _ if first => PackOrder::Next,
+            _ => PackOrder::Gap,
         }
     }
 
     /// Records an accepted pack. At a limit, the streams that have been idle longest are forgotten.
-    pub(super) fn advance(&mut self, topic: &str, Sequence { stream, number, .. }: Sequence) {
+    pub(super) fn advance(&mut self, topic: &str, PackSequence { stream, number, .. }: PackSequence) {
         let topic = digest(topic);
         self.taken += 1;
         if self.last.insert((topic, stream), Last { number, at: self.taken }).is_some() {
@@ -77,25 +81,25 @@ impl Streams {
 mod tests {
     use super::*;
 
-    fn at(stream: u64, number: u64) -> Sequence {
-        Sequence { stream, number, first: false, last: false }
+    fn at(stream: u64, number: u64) -> PackSequence {
+        PackSequence { stream, number, first: false, last: false }
     }
 
     #[test]
     fn a_site_with_many_streams_displaces_only_its_own_and_all_together_are_bounded() {
-        let mut streams = Streams::default();
+        let mut streams = PackStreams::default();
         streams.advance("quiet/p", at(1, 0));
         for stream in 0..2 * STREAMS_MAX as u64 {
             streams.advance("loud/p", at(stream, 0));
         }
-        assert_eq!(streams.turn("quiet/p", at(1, 1)), Turn::Next);
+        assert_eq!(streams.order_of("quiet/p", at(1, 1)), PackOrder::Next);
         assert_eq!(streams.last.len(), 1 + STREAMS_PER_TOPIC_MAX);
 
         for site in 0..STREAMS_MAX {
             streams.advance(&format!("{site}/p"), at(1, 0));
         }
         assert!(streams.last.len() <= STREAMS_MAX);
-        assert_eq!(streams.turn("quiet/p", at(1, 1)), Turn::Gap);
-        assert_eq!(streams.turn(&format!("{}/p", STREAMS_MAX / 2), at(1, 1)), Turn::Next);
+        assert_eq!(streams.order_of("quiet/p", at(1, 1)), PackOrder::Gap);
+        assert_eq!(streams.order_of(&format!("{}/p", STREAMS_MAX / 2), at(1, 1)), PackOrder::Next);
     }
 }

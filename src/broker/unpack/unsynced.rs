@@ -13,9 +13,9 @@ use crate::journal::{CommitPoint, Journal};
 /// The memory of unpacked messages that are not on disk yet: the bytes for each pending write, the oldest
 /// first.
 #[derive(Debug, Default)]
-pub(super) struct Unsynced(VecDeque<(CommitPoint, u64)>);
+pub(super) struct UnsyncedBytes(VecDeque<(CommitPoint, u64)>);
 
-impl Unsynced {
+impl UnsyncedBytes {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()

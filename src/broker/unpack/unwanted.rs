@@ -9,18 +9,18 @@
 //! letters then.
 
 use tidegate_model::limits::unpack::SUBSCRIBER_WAIT_MILLIS_DEFAULT;
-use tidegate_model::pack::{self, Entry, Head, Item};
+use tidegate_model::pack::{self, MessageToPack, PackHead, UnpackedMessage};
 use tidegate_model::{BrokerConfig, Message, MessageHead, Qos};
 
 use super::contents::NewMessage;
-use super::pieces::Key;
+use super::pieces::LargeMessageKey;
 use super::waits::SiteQueue;
-use super::{Arrival, Unpack, UnpackError};
+use super::{ReceivedPack, UnpackError, Unpacker};
 use crate::dispatch::Dispatcher;
 
 /// What is known of a pack that nobody would get.
 #[derive(Debug)]
-pub(super) struct Unwanted {
+pub(super) struct UnwantedPack {
     /// The pack's first message that would be discarded, as it would be published.
     pub(super) message: Message,
     /// The pack's retained values and deletions that have an ID.
@@ -32,28 +32,28 @@ pub(super) struct Unwanted {
 
 #[derive(Debug)]
 pub(super) struct LastPiece {
-    pub(super) key: Key,
+    pub(super) key: LargeMessageKey,
     /// The entry of the large message, without its payload.
-    pub(super) entry: Entry,
+    pub(super) entry: UnpackedMessage,
     pub(super) crc32: u32,
 }
 
-impl Unwanted {
+impl UnwantedPack {
     /// Says why the pack is unwanted, for the operators of the gateway and of the unpacker.
     pub(super) fn explain(&self) -> String {
         format!("no subscriber and no out rule of the unpacker takes {}", self.message.topic())
     }
 }
 
-impl Unpack {
+impl Unpacker {
     /// Whether the gateway should keep an unwanted pack and send it again, because `subscriber_wait` has not
     /// run out. Only for packs that ask for a receipt.
     pub(super) fn waits_for_subscriber(
         &mut self,
         limits: &BrokerConfig,
-        arrival: &Arrival<'_>,
-        head: &Head,
-        unwanted: &Unwanted,
+        arrival: &ReceivedPack<'_>,
+        head: &PackHead,
+        unwanted: &UnwantedPack,
     ) -> bool {
         let of_both_sides = [limits.unpack_wait_millis, head.subscriber_wait_millis];
         let wait_millis = of_both_sides.into_iter().flatten().min().unwrap_or(SUBSCRIBER_WAIT_MILLIS_DEFAULT);
@@ -66,9 +66,9 @@ impl Unpack {
     pub(super) fn store_unwanted(
         &mut self,
         dispatcher: &mut Dispatcher,
-        arrival: &Arrival<'_>,
-        head: &Head,
-        unwanted: &Unwanted,
+        arrival: &ReceivedPack<'_>,
+        head: &PackHead,
+        unwanted: &UnwantedPack,
     ) -> Result<(), UnpackError> {
         if self.commit(dispatcher, arrival, head, &unwanted.values).is_some() {
             // Report the store as busy: the other values follow when the pack is offered again.
@@ -78,7 +78,7 @@ impl Unpack {
         let Some(LastPiece { key, entry, crc32 }) = &unwanted.last_piece else {
             return self.make_dead_letter(dispatcher, arrival, Some(&head.queue), &why);
         };
-        let whole = Item { payload: unwanted.message.payload(), ..entry.as_item() };
+        let whole = MessageToPack { payload: unwanted.message.payload(), ..entry.as_item() };
         let mut offset = 0;
         while offset < whole.payload.len() {
             let piece =
@@ -88,7 +88,7 @@ impl Unpack {
             let published = arrival.message.published();
             let letter_head = MessageHead { qos: Qos::AtLeastOnce, published, ..MessageHead::default() };
             let message = Message::new(arrival.message.topic(), &piece.bytes, letter_head);
-            let of_piece = Arrival { message: &message, own_name: None, ..*arrival };
+            let of_piece = ReceivedPack { message: &message, own_name: None, ..*arrival };
             self.make_dead_letter(dispatcher, &of_piece, Some(&head.queue), &why)?;
             offset = piece.end;
         }

@@ -28,7 +28,7 @@ pub(super) struct SiteQueue {
 
 /// For each queue of a site, how long its packs have waited for a subscriber.
 #[derive(Debug, Default)]
-pub(super) struct Waits(BTreeMap<SiteQueue, Wait>);
+pub(super) struct SubscriberWaits(BTreeMap<SiteQueue, Wait>);
 
 #[derive(Debug)]
 struct Wait {
@@ -46,7 +46,7 @@ impl SiteQueue {
     }
 }
 
-impl Waits {
+impl SubscriberWaits {
     /// Records a pack that nobody would get, which has a message on `topic`. Returns whether the site's queue
     /// has waited less than `wait_millis` for a subscriber, so that its gateway should keep the pack.
     pub(super) fn may_wait(&mut self, queue: SiteQueue, topic: &str, wait_millis: u64, now: Mono) -> bool {
@@ -64,7 +64,7 @@ impl Waits {
 
     /// Records that messages of a site's queue on `topics` have a receiver, which may end that queue's wait
     /// for a subscriber.
-    pub(super) fn note_received<'a>(
+    pub(super) fn record_received<'a>(
         &mut self,
         queue: SiteQueue,
         mut topics: impl Iterator<Item = &'a str>,
@@ -115,19 +115,19 @@ mod tests {
 
     #[test]
     fn a_topic_that_nobody_ever_wants_gets_one_wait_and_a_consumer_that_returns_earns_another() {
-        let mut waits = Waits::default();
+        let mut waits = SubscriberWaits::default();
         let queue = SiteQueue::new("a/pack", "dc");
         assert!(waits.may_wait(queue, "a/debug", WAIT_MILLIS, at(0)));
         assert!(!waits.may_wait(queue, "a/debug", WAIT_MILLIS, at(1_000)));
-        waits.note_received(queue, ["a/level"].into_iter(), at(1_100));
+        waits.record_received(queue, ["a/level"].into_iter(), at(1_100));
         assert!(!waits.may_wait(queue, "a/debug", WAIT_MILLIS, at(1_200)));
-        waits.note_received(queue, ["a/level", "a/debug"].into_iter(), at(1_300));
+        waits.record_received(queue, ["a/level", "a/debug"].into_iter(), at(1_300));
         assert!(waits.may_wait(queue, "a/debug", WAIT_MILLIS, at(1_400)));
     }
 
     #[test]
     fn a_site_with_many_queues_takes_no_room_from_others_and_all_together_are_bounded() {
-        let mut waits = Waits::default();
+        let mut waits = SubscriberWaits::default();
         let mut begin = |site: usize, queue: usize, now| {
             waits.may_wait(SiteQueue::new(&site.to_string(), &queue.to_string()), "t", WAIT_MILLIS, now)
         };

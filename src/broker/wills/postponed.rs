@@ -20,12 +20,12 @@ use crate::journal::write_time;
 
 /// A will is promised to be durable `within_millis` after its login.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Promise {
+pub(super) struct DurabilityPromise {
     pub(super) login: Mono,
     pub(super) within_millis: u16,
 }
 
-impl Promise {
+impl DurabilityPromise {
     fn write_by(self) -> Mono {
         write_time(self.within_millis, self.login)
     }
@@ -39,15 +39,15 @@ impl Promise {
 #[derive(Debug, Default)]
 pub(super) struct PostponedRows {
     /// By the time at which the row must go to the store.
-    promises: BTreeMap<(Mono, Arc<str>), Promise>,
+    promises: BTreeMap<(Mono, Arc<str>), DurabilityPromise>,
 }
 
 impl PostponedRows {
-    pub(super) fn add(&mut self, client_id: Arc<str>, promise: Promise) {
+    pub(super) fn add(&mut self, client_id: Arc<str>, promise: DurabilityPromise) {
         self.promises.insert((promise.write_by(), client_id), promise);
     }
 
-    pub(super) fn remove(&mut self, client_id: Arc<str>, promise: Promise) {
+    pub(super) fn remove(&mut self, client_id: Arc<str>, promise: DurabilityPromise) {
         self.promises.remove(&(promise.write_by(), client_id));
     }
 
@@ -63,12 +63,12 @@ impl PostponedRows {
     }
 
     /// Takes the next row if its will has had half of its time.
-    pub(super) fn pop_old(&mut self, now: Mono) -> Option<(Arc<str>, Promise)> {
+    pub(super) fn pop_old(&mut self, now: Mono) -> Option<(Arc<str>, DurabilityPromise)> {
         let (_, first) = self.promises.first_key_value()?;
         if first.half_time() <= now { self.pop() } else { None }
     }
 
-    pub(super) fn pop(&mut self) -> Option<(Arc<str>, Promise)> {
+    pub(super) fn pop(&mut self) -> Option<(Arc<str>, DurabilityPromise)> {
         self.promises.pop_first().map(|((_, client_id), promise)| (client_id, promise))
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tidegate_model::api::Will;
-use tidegate_model::link::placement::fnv;
+use tidegate_model::bridge::placement::fnv;
 
 type ClientIds = SmallVec<[Arc<str>; 1]>;
 
@@ -41,7 +41,7 @@ impl RestoredWills {
     }
 
     /// Records that a restored will was published or discarded.
-    pub(super) fn note_end(&mut self) {
+    pub(super) fn record_end(&mut self) {
         self.pending -= 1;
         if self.pending == 0 {
             self.clients.clear();

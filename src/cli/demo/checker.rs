@@ -14,8 +14,8 @@ const ARRIVED: u8 = 2;
 
 /// The state of every message of every simulated device.
 #[derive(Debug, Default)]
-pub struct Checker {
-    devices: Vec<Track>,
+pub struct DeliveryChecker {
+    devices: Vec<DeviceRecord>,
     published: u64,
     acknowledged: u64,
     arrived: u64,
@@ -39,14 +39,14 @@ struct Drain {
 }
 
 #[derive(Debug, Default)]
-struct Track {
+struct DeviceRecord {
     marks: Vec<u8>,
     newest_arrived: u32,
 }
 
 /// The counts so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct MessageCounts {
     /// Distinct messages that the devices have published.
     pub published: u64,
     /// Published messages that the gateway has acknowledged.
@@ -67,17 +67,17 @@ pub struct Tally {
     pub reconnects: u64,
 }
 
-impl Tally {
+impl MessageCounts {
     /// Whether every published message was acknowledged and has arrived.
     pub fn is_drained(&self) -> bool {
         self.acknowledged == self.published && self.arrived == self.published
     }
 }
 
-impl Checker {
+impl DeliveryChecker {
     /// For `devices` devices that have not published anything.
     pub fn new(devices: usize) -> Self {
-        Self { devices: (0..devices).map(|_| Track::default()).collect(), ..Self::default() }
+        Self { devices: (0..devices).map(|_| DeviceRecord::default()).collect(), ..Self::default() }
     }
 
     /// Records the device's next message and returns its number. `None` if the device has reached
@@ -163,12 +163,12 @@ impl Checker {
         self.resent += messages as u64;
     }
 
-    pub fn tally(&self) -> Tally {
+    pub fn tally(&self) -> MessageCounts {
         debug_assert!(
             self.unsettled <= self.acknowledged && self.acknowledged.max(self.arrived) <= self.published,
             "only published messages are acknowledged or arrive, and only acknowledged ones are missing"
         );
-        Tally {
+        MessageCounts {
             published: self.published,
             acknowledged: self.acknowledged,
             arrived: self.arrived,
@@ -216,8 +216,8 @@ mod tests {
         assert_eq!(checker.drain_time(), Some(Duration::from_secs(2)));
     }
 
-    fn with_published(devices: usize, messages: u32) -> Checker {
-        let mut checker = Checker::new(devices);
+    fn with_published(devices: usize, messages: u32) -> DeliveryChecker {
+        let mut checker = DeliveryChecker::new(devices);
         for device in 0..devices {
             for number in 1..=messages {
                 assert_eq!(checker.publish(device), Some(number));

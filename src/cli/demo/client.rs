@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-use super::device::{Client, write_ping};
+use super::device::{SimulatedClient, write_ping};
 
 /// Bytes that wait in one direction.
 pub(crate) const BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -47,7 +47,7 @@ pub struct PublishRate {
 struct Pacer {
     rate: Option<PublishRate>,
     start: Instant,
-    made: u64,
+    published: u64,
 }
 
 impl Pacer {
@@ -60,8 +60,8 @@ impl Pacer {
         }
         let micros = u64::try_from(now.duration_since(self.start).as_micros()).unwrap_or(u64::MAX);
         let target = micros.saturating_mul(u64::from(rate.per_second)) / 1_000_000;
-        let due = target.saturating_sub(self.made);
-        self.made += due;
+        let due = target.saturating_sub(self.published);
+        self.published += due;
         due
     }
 
@@ -73,10 +73,15 @@ impl Pacer {
 }
 
 /// Runs `client` against `address` until the task is aborted. `seed` spreads clients over time.
-pub async fn run(address: SocketAddr, mut client: impl Client, rate: Option<PublishRate>, seed: u64) {
+pub async fn run(
+    address: SocketAddr,
+    mut client: impl SimulatedClient,
+    rate: Option<PublishRate>,
+    seed: u64,
+) {
     let mut jitter = Random(seed);
     let first = Duration::from_millis(jitter.below(50));
-    let mut pacer = Pacer { rate, start: Instant::now() + first, made: 0 };
+    let mut pacer = Pacer { rate, start: Instant::now() + first, published: 0 };
     let mut out = Vec::new();
     sleep(first).await;
     loop {
@@ -91,7 +96,7 @@ pub async fn run(address: SocketAddr, mut client: impl Client, rate: Option<Publ
 
 async fn connection(
     address: SocketAddr,
-    client: &mut impl Client,
+    client: &mut impl SimulatedClient,
     pacer: &mut Pacer,
     out: &mut Vec<u8>,
 ) -> anyhow::Result<()> {

@@ -3,7 +3,7 @@
 //! crate.
 //!
 //! A device keeps what was not acknowledged and sends it again, marked as a repetition, with the same packet
-//! identifiers and before anything new, on its next connection. Bounds: [`INFLIGHT_MAX`] messages in flight;
+//! identifiers and before anything new, on its next connection. Bounds: [`IN_FLIGHT_MAX`] messages in flight;
 //! what waits behind them is a number each.
 
 use std::collections::VecDeque;
@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 use tidegate_mqtt::client::PacketIds;
 use tidegate_mqtt::packet::{Ack, Connect, Packet, Publish, Subscribe, SubscribeFilter, SubscribeOptions};
 use tidegate_mqtt::{
-    DecodeLimits, Decoded, Encode, PacketId, PacketType, PublishHeader, Qos, ReasonCode, Version,
+    DecodeLimits, DecodeOutcome, Encode, PacketId, PacketType, PublishHeader, Qos, ReasonCode, Version,
     decode_next, encode_publish_header,
 };
 
-use super::checker::Checker;
+use super::checker::DeliveryChecker;
 
 /// The most messages that a device has in flight.
-pub(crate) const INFLIGHT_MAX: u16 = 64;
+pub(crate) const IN_FLIGHT_MAX: u16 = 64;
 
 /// Keep-alive that the clients announce, in seconds.
 pub const KEEP_ALIVE_SECS: u16 = 30;
@@ -36,22 +36,22 @@ const VERSION: Version = Version::V311;
 
 /// The checker, shared by all clients of one demo.
 #[derive(Clone, Debug)]
-pub struct SharedChecker(Arc<Mutex<Checker>>);
+pub struct SharedChecker(Arc<Mutex<DeliveryChecker>>);
 
 impl SharedChecker {
-    pub fn new(checker: Checker) -> Self {
+    pub fn new(checker: DeliveryChecker) -> Self {
         Self(Arc::new(Mutex::new(checker)))
     }
 
     /// Exclusive access; hold it briefly.
-    pub fn lock(&self) -> MutexGuard<'_, Checker> {
+    pub fn lock(&self) -> MutexGuard<'_, DeliveryChecker> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A sans-IO client. Call [`open`](Self::open) first, then [`receive`](Self::receive) for incoming bytes and
 /// [`publish`](Self::publish) when messages are due.
-pub trait Client: Send {
+pub trait SimulatedClient: Send {
     /// A connection was opened. Writes the login.
     fn open(&mut self, out: &mut Vec<u8>);
 
@@ -81,48 +81,48 @@ struct Reading {
 
 /// A simulated device.
 #[derive(Debug)]
-pub struct Device {
+pub struct SimulatedDevice {
     index: usize,
     topic: String,
     checker: SharedChecker,
     ids: PacketIds,
     waiting: VecDeque<u32>,
-    inflight: VecDeque<(PacketId, u32)>,
+    in_flight: VecDeque<(PacketId, u32)>,
     accepted: bool,
     connections: u64,
 }
 
-impl Device {
+impl SimulatedDevice {
     /// A device that has not connected.
     pub fn new(index: usize, checker: SharedChecker) -> Self {
         Self {
             index,
             topic: format!("{TOPIC_PREFIX}{index}/reading"),
             checker,
-            ids: PacketIds::new(INFLIGHT_MAX),
+            ids: PacketIds::new(IN_FLIGHT_MAX),
             waiting: VecDeque::new(),
-            inflight: VecDeque::new(),
+            in_flight: VecDeque::new(),
             accepted: false,
             connections: 0,
         }
     }
 
-    fn connected(&mut self, out: &mut Vec<u8>) -> anyhow::Result<()> {
+    fn on_connack(&mut self, out: &mut Vec<u8>) -> anyhow::Result<()> {
         self.accepted = true;
         self.connections += 1;
         if self.connections > 1 {
-            self.checker.lock().reconnect(self.inflight.len());
+            self.checker.lock().reconnect(self.in_flight.len());
         }
-        for &(id, number) in &self.inflight {
+        for &(id, number) in &self.in_flight {
             self.write_reading(id, number, true, out)?;
         }
         self.send_waiting(out)
     }
 
-    fn acknowledged(&mut self, id: PacketId) {
+    fn on_puback(&mut self, id: PacketId) {
         // Look up the packet ID among the messages in flight. A PUBACK for any other ID is ignored.
-        if let Some(place) = self.inflight.iter().position(|(inflight, _)| *inflight == id) {
-            if let Some((_, number)) = self.inflight.remove(place) {
+        if let Some(place) = self.in_flight.iter().position(|(in_flight, _)| *in_flight == id) {
+            if let Some((_, number)) = self.in_flight.remove(place) {
                 self.checker.lock().acknowledge(self.index, number);
             }
             self.ids.release(id);
@@ -135,7 +135,7 @@ impl Device {
                 break;
             };
             if let Some(number) = self.waiting.pop_front() {
-                self.inflight.push_back((id, number));
+                self.in_flight.push_back((id, number));
                 self.write_reading(id, number, false, out)?;
             }
         }
@@ -156,7 +156,7 @@ impl Device {
     }
 }
 
-impl Client for Device {
+impl SimulatedClient for SimulatedDevice {
     fn open(&mut self, out: &mut Vec<u8>) {
         self.accepted = false;
         write_login(&format!("demo-device-{}", self.index), out);
@@ -164,10 +164,10 @@ impl Client for Device {
 
     fn receive(&mut self, input: &[u8], out: &mut Vec<u8>) -> anyhow::Result<usize> {
         let taken = each_packet(input, |packet| match packet {
-            Packet::Connack(connack) if connack.reason == ReasonCode::Success => self.connected(out),
+            Packet::Connack(connack) if connack.reason == ReasonCode::Success => self.on_connack(out),
             Packet::Connack(connack) => Err(anyhow!("the login was rejected: {}", connack.reason)),
             Packet::Puback(ack) => {
-                self.acknowledged(ack.packet_id);
+                self.on_puback(ack.packet_id);
                 Ok(())
             }
             Packet::Pingresp => Ok(()),
@@ -190,18 +190,18 @@ impl Client for Device {
 
 /// The central broker's consumer: a persistent session on all readings.
 #[derive(Debug)]
-pub struct Consumer {
+pub struct CentralConsumer {
     checker: SharedChecker,
     subscribed: tokio::sync::watch::Sender<bool>,
 }
 
-impl Consumer {
+impl CentralConsumer {
     /// A consumer that has not connected; `subscribed` is set once its subscription is granted.
     pub fn new(checker: SharedChecker, subscribed: tokio::sync::watch::Sender<bool>) -> Self {
         Self { checker, subscribed }
     }
 
-    fn take(&self, publish: &Publish<'_>, out: &mut Vec<u8>) -> anyhow::Result<()> {
+    fn on_publish(&self, publish: &Publish<'_>, out: &mut Vec<u8>) -> anyhow::Result<()> {
         match parse_reading(publish.topic, publish.payload) {
             Some((device, number)) => {
                 let mut checker = self.checker.lock();
@@ -219,7 +219,7 @@ impl Consumer {
     }
 }
 
-impl Client for Consumer {
+impl SimulatedClient for CentralConsumer {
     fn open(&mut self, out: &mut Vec<u8>) {
         write_login("demo-consumer", out);
     }
@@ -236,7 +236,7 @@ impl Client for Consumer {
                 Some(other) => Err(anyhow!("the subscription was not granted: {other}")),
                 None => Err(anyhow!("the subscription was not granted")),
             },
-            Packet::Publish(publish) => self.take(&publish, out),
+            Packet::Publish(publish) => self.on_publish(&publish, out),
             Packet::Pingresp => Ok(()),
             _ => Err(anyhow!("the consumer received an unexpected packet")),
         })
@@ -273,11 +273,11 @@ fn each_packet(
     let mut taken = 0;
     loop {
         match decode_next(VERSION, &input[taken..], &DecodeLimits::default()) {
-            Ok(Decoded::Packet { packet, consumed }) => {
+            Ok(DecodeOutcome::Packet { packet, consumed }) => {
                 take(packet)?;
                 taken += consumed;
             }
-            Ok(Decoded::Incomplete { .. }) => return Ok(taken),
+            Ok(DecodeOutcome::Incomplete { .. }) => return Ok(taken),
             Err(error) => return Err(error.into()),
         }
     }
@@ -314,9 +314,9 @@ mod tests {
         found
     }
 
-    fn connected_device() -> (Device, SharedChecker) {
-        let checker = SharedChecker::new(Checker::new(1));
-        let mut device = Device::new(0, checker.clone());
+    fn connected_device() -> (SimulatedDevice, SharedChecker) {
+        let checker = SharedChecker::new(DeliveryChecker::new(1));
+        let mut device = SimulatedDevice::new(0, checker.clone());
         let mut out = Vec::new();
         device.open(&mut out);
         assert_eq!(device.receive(&CONNACK, &mut out).unwrap(), 4);
@@ -325,8 +325,8 @@ mod tests {
 
     #[test]
     fn nothing_is_published_before_the_login_is_granted() {
-        let checker = SharedChecker::new(Checker::new(1));
-        let mut device = Device::new(0, checker.clone());
+        let checker = SharedChecker::new(DeliveryChecker::new(1));
+        let mut device = SimulatedDevice::new(0, checker.clone());
         let mut out = Vec::new();
         device.open(&mut out);
         device.publish(2, &mut out);
@@ -357,25 +357,25 @@ mod tests {
     fn at_most_a_window_is_in_flight_and_an_acknowledgement_lets_the_next_one_go() {
         let (mut device, _) = connected_device();
         let mut out = Vec::new();
-        device.publish(u64::from(INFLIGHT_MAX) + 5, &mut out);
-        assert_eq!(publishes(&out).len(), usize::from(INFLIGHT_MAX));
+        device.publish(u64::from(IN_FLIGHT_MAX) + 5, &mut out);
+        assert_eq!(publishes(&out).len(), usize::from(IN_FLIGHT_MAX));
         out.clear();
         device.receive(&puback(1), &mut out).unwrap();
-        let next = u32::from(INFLIGHT_MAX) + 1;
-        assert_eq!(publishes(&out), [(false, INFLIGHT_MAX + 1, next)]);
+        let next = u32::from(IN_FLIGHT_MAX) + 1;
+        assert_eq!(publishes(&out), [(false, IN_FLIGHT_MAX + 1, next)]);
     }
 
     #[test]
     fn a_stray_acknowledgement_changes_nothing() {
         let (mut device, checker) = connected_device();
         device.receive(&puback(9), &mut Vec::new()).unwrap();
-        assert_eq!(checker.lock().tally(), Checker::new(1).tally());
+        assert_eq!(checker.lock().tally(), DeliveryChecker::new(1).tally());
     }
 
     #[test]
     fn a_partial_packet_is_left_and_a_refused_login_is_an_error() {
-        let checker = SharedChecker::new(Checker::new(1));
-        let mut device = Device::new(0, checker);
+        let checker = SharedChecker::new(DeliveryChecker::new(1));
+        let mut device = SimulatedDevice::new(0, checker);
         assert_eq!(device.receive(&CONNACK[..3], &mut Vec::new()).unwrap(), 0);
         assert!(device.receive(&[0x20, 2, 0, 5], &mut Vec::new()).is_err());
     }
@@ -386,7 +386,7 @@ mod tests {
         let mut readings = Vec::new();
         device.publish(1, &mut readings);
         let (subscribed, granted) = tokio::sync::watch::channel(false);
-        let mut consumer = Consumer::new(checker.clone(), subscribed);
+        let mut consumer = CentralConsumer::new(checker.clone(), subscribed);
         let mut out = Vec::new();
         consumer.receive(&CONNACK, &mut out).unwrap();
         assert_eq!(out[0], 0x82, "it subscribes once it is connected");
@@ -400,8 +400,8 @@ mod tests {
 
     #[test]
     fn a_payload_that_is_no_reading_is_foreign_and_still_acknowledged() {
-        let checker = SharedChecker::new(Checker::new(1));
-        let mut consumer = Consumer::new(checker.clone(), tokio::sync::watch::channel(false).0);
+        let checker = SharedChecker::new(DeliveryChecker::new(1));
+        let mut consumer = CentralConsumer::new(checker.clone(), tokio::sync::watch::channel(false).0);
         let mut out = Vec::new();
         consumer.receive(&[0x32, 6, 0, 1, b'x', 0, 7, b'!'], &mut out).unwrap();
         assert_eq!(out, puback(7));

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use tidegate_admin::report::table::bytes;
 
 use super::DemoArgs;
-use super::checker::Tally;
+use super::checker::MessageCounts;
 use super::memory::PeakMemory;
-use super::picture::{Event, Picture, SIZE_MIN, Style, number, painted};
+use super::picture::{ProgressPicture, SIZE_MIN, ScriptEvent, TerminalFeatures, number, painted};
 
 /// Time between two lines where there is no picture.
 const LINE_EVERY: Duration = Duration::from_secs(2);
@@ -19,28 +19,29 @@ const BAR_COLUMNS: u64 = 20;
 
 /// Where the demo writes.
 #[derive(Debug)]
-pub(crate) struct Screen {
+pub(crate) struct DemoDisplay {
     start: Instant,
-    picture: Picture,
+    picture: ProgressPicture,
     /// Messages of all devices and of the whole demo.
     messages: u64,
     /// How the picture is drawn. `None` if progress is printed as plain lines.
-    style: Option<Style>,
+    style: Option<TerminalFeatures>,
     /// Lines of the picture that is on the terminal.
     drawn: usize,
     last_line: Option<Instant>,
 }
 
-impl Screen {
+impl DemoDisplay {
     /// A screen on standard output, with the picture if the terminal can show it.
     pub(crate) fn stdout(args: &DemoArgs) -> Self {
-        let picture = Picture::new(args.devices, args.seconds);
+        let picture = ProgressPicture::new(args.devices, args.seconds);
         let variable = |name: &str| std::env::var(name).unwrap_or_default();
-        let holds_picture =
+        let can_show_picture =
             std::io::stdout().is_terminal() && variable("TERM") != "dumb" && fits_picture(size());
         let locale = ["LC_ALL", "LC_CTYPE", "LANG"].map(variable).into_iter().find(|value| !value.is_empty());
         let blocks = locale.unwrap_or_default().to_ascii_lowercase().replace('-', "").contains("utf8");
-        let style = holds_picture.then(|| Style { colour: variable("NO_COLOR").is_empty(), blocks });
+        let style =
+            can_show_picture.then(|| TerminalFeatures { colour: variable("NO_COLOR").is_empty(), blocks });
         let messages = u64::from(args.devices) * u64::from(args.rate) * args.seconds;
         Self { start: Instant::now(), picture, messages, style, drawn: 0, last_line: None }
     }
@@ -57,7 +58,7 @@ impl Screen {
 
     /// Shows the progress. `waiting` is the gateway's backlog in messages, or `None` while the gateway is
     /// down.
-    pub(crate) fn progress(&mut self, tally: Tally, waiting: Option<u64>) {
+    pub(crate) fn progress(&mut self, tally: MessageCounts, waiting: Option<u64>) {
         self.picture.tally = tally;
         self.picture.waiting = waiting;
         self.picture.sample(self.elapsed());
@@ -70,7 +71,7 @@ impl Screen {
     }
 
     /// Announces a step of the script, such as the cut of the uplink.
-    pub(crate) fn event(&mut self, event: Event) {
+    pub(crate) fn event(&mut self, event: ScriptEvent) {
         let elapsed = self.elapsed();
         let sentence = self.picture.event(elapsed, event).to_owned();
         if self.style.is_some() {
@@ -87,7 +88,7 @@ impl Screen {
     }
 
     /// Shows the outcome: a summary below the picture, or else the table with all figures.
-    pub(crate) fn end(&mut self, outcome: &Outcome) {
+    pub(crate) fn end(&mut self, outcome: &DemoOutcome) {
         match self.style {
             Some(style) => write(&format!("\n{}", summary(outcome, style))),
             None => write(&format!("\n{}", table(outcome))),
@@ -125,7 +126,7 @@ fn fits_picture(size: (usize, usize)) -> bool {
 }
 
 /// How far the demo is, with a bar for what waits.
-fn line(elapsed: Duration, tally: &Tally, waiting: Option<u64>, messages: u64) -> String {
+fn line(elapsed: Duration, tally: &MessageCounts, waiting: Option<u64>, messages: u64) -> String {
     // Scale the backlog bar to half of all messages, which is the most that can be queued.
     let bar = (waiting.unwrap_or(0) * BAR_COLUMNS * 2).div_ceil(messages.max(1)).min(BAR_COLUMNS);
     let waiting = waiting.map_or_else(|| "gateway down".to_owned(), |waiting| format!("waiting {waiting}"));
@@ -138,7 +139,7 @@ fn line(elapsed: Duration, tally: &Tally, waiting: Option<u64>, messages: u64) -
 
 /// The write counters of the gateway's store, summed over its runs before and after the kill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct StoreWriteCounters {
     pub bytes: u64,
     pub syncs: u64,
     /// Messages enqueued.
@@ -147,15 +148,15 @@ pub struct Written {
 
 /// How the demo ended.
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
+pub struct DemoOutcome {
     pub devices: usize,
     /// The counts at the end.
-    pub tally: Tally,
+    pub tally: MessageCounts,
     /// Some of the missing messages, as device and number.
     pub examples_of_missing: Vec<(usize, u32)>,
     /// That of the gateway.
     pub peak_memory: PeakMemory,
-    pub written: Written,
+    pub written: StoreWriteCounters,
     /// Most messages that waited in the gateway.
     pub queued_max: u64,
     /// From the start of the gateway after its kill until it was ready.
@@ -166,7 +167,7 @@ pub struct Outcome {
     pub duration: Duration,
 }
 
-impl Outcome {
+impl DemoOutcome {
     /// Whether every message was acknowledged and arrived.
     pub(crate) fn is_success(&self) -> bool {
         self.tally.missing == 0 && self.tally.is_drained()
@@ -174,8 +175,8 @@ impl Outcome {
 }
 
 /// The verdict and the main figures, in three lines.
-fn summary(outcome: &Outcome, style: Style) -> String {
-    let Tally { published, arrived, duplicates, out_of_order, .. } = outcome.tally;
+fn summary(outcome: &DemoOutcome, style: TerminalFeatures) -> String {
+    let MessageCounts { published, arrived, duplicates, out_of_order, .. } = outcome.tally;
     let twice = match duplicates {
         0 => "no duplicates".to_owned(),
         some => format!("{} duplicates", number(some)),
@@ -190,17 +191,17 @@ fn summary(outcome: &Outcome, style: Style) -> String {
         bytes(outcome.peak_memory.allocated_bytes),
         bytes(outcome.peak_memory.rss_bytes),
         seconds(outcome.restart),
-        build_note(),
+        unoptimised_notice(),
     )
 }
 
 /// A line below the figures of an unoptimised program.
-fn build_note() -> String {
-    crate::UNOPTIMISED_NOTE.map(|note| format!("  ({note})\n")).unwrap_or_default()
+fn unoptimised_notice() -> String {
+    crate::UNOPTIMISED_NOTICE.map(|notice| format!("  ({notice})\n")).unwrap_or_default()
 }
 
 /// The table and the verdict.
-pub fn table(outcome: &Outcome) -> String {
+pub fn table(outcome: &DemoOutcome) -> String {
     let tally = &outcome.tally;
     let per_message = outcome.written.bytes.checked_div(outcome.written.messages);
     let drain = outcome.drain.map_or_else(|| "did not end in time".to_owned(), seconds);
@@ -226,12 +227,12 @@ pub fn table(outcome: &Outcome) -> String {
     for (label, value) in rows {
         writeln!(text, "  {label:<34} {value}").expect("a String takes every write");
     }
-    text.push_str(&build_note());
+    text.push_str(&unoptimised_notice());
     text.push_str(&verdict(outcome));
     text
 }
 
-fn written(written: &Written) -> String {
+fn written(written: &StoreWriteCounters) -> String {
     format!("{} in {} syncs for {} messages", bytes(written.bytes), written.syncs, written.messages)
 }
 
@@ -239,7 +240,7 @@ fn seconds(duration: Duration) -> String {
     format!("{:.2} s", duration.as_secs_f64())
 }
 
-fn verdict(outcome: &Outcome) -> String {
+fn verdict(outcome: &DemoOutcome) -> String {
     if outcome.tally.missing == 0 && outcome.is_success() {
         return "PASSED: every acknowledged message arrived at the central broker\n".to_owned();
     }
@@ -260,13 +261,13 @@ fn verdict(outcome: &Outcome) -> String {
 mod tests {
     use super::*;
 
-    fn drained() -> Tally {
-        Tally { published: 10, acknowledged: 10, arrived: 10, ..Tally::default() }
+    fn drained() -> MessageCounts {
+        MessageCounts { published: 10, acknowledged: 10, arrived: 10, ..MessageCounts::default() }
     }
 
     #[test]
     fn a_line_fits_80_columns_and_its_bar_grows_with_what_waits() {
-        let tally = Tally { published: 9_999_999, arrived: 9_999_999, ..Tally::default() };
+        let tally = MessageCounts { published: 9_999_999, arrived: 9_999_999, ..MessageCounts::default() };
         let bar = |waiting: Option<u64>| {
             let line = line(Duration::from_secs(600), &tally, waiting, 20_000_000);
             assert!(line.len() < 80, "{line}");
@@ -277,20 +278,20 @@ mod tests {
 
     #[test]
     fn the_summary_fits_80_columns() {
-        let tally = Tally {
+        let tally = MessageCounts {
             published: 20_000_000,
             acknowledged: 20_000_000,
             arrived: 20_000_000,
             duplicates: 10_000,
-            ..Tally::default()
+            ..MessageCounts::default()
         };
-        let outcome = Outcome {
+        let outcome = DemoOutcome {
             tally,
             queued_max: 10_000_000,
             drain: Some(Duration::from_secs(25)),
-            ..Outcome::default()
+            ..DemoOutcome::default()
         };
-        let text = summary(&outcome, Style::default());
+        let text = summary(&outcome, TerminalFeatures::default());
         assert!(text.lines().all(|line| line.len() < 80), "{text}");
         assert!(text.starts_with("PASSED") && text.contains("10,000 duplicates"), "{text}");
     }
@@ -298,8 +299,8 @@ mod tests {
     #[test]
     fn both_forms_give_the_allocated_memory_beside_the_rss_and_name_an_unoptimised_build() {
         let peak_memory = PeakMemory { allocated_bytes: 3 << 20, rss_bytes: 21 << 20 };
-        let outcome = Outcome { peak_memory, ..Outcome::default() };
-        for text in [table(&outcome), summary(&outcome, Style::default())] {
+        let outcome = DemoOutcome { peak_memory, ..DemoOutcome::default() };
+        for text in [table(&outcome), summary(&outcome, TerminalFeatures::default())] {
             let (allocated, rss) = text.split_once("RSS").unwrap();
             assert!(allocated.contains("3.0 MiB") && rss.contains("21.0 MiB"), "{text}");
             assert_eq!(text.contains("not optimised"), option_env!("BUILT_UNOPTIMISED").is_some());
@@ -308,8 +309,8 @@ mod tests {
 
     #[test]
     fn duplicates_are_shown_and_do_not_fail_the_demo() {
-        let tally = Tally { duplicates: 3, ..drained() };
-        let outcome = Outcome { tally, ..Outcome::default() };
+        let tally = MessageCounts { duplicates: 3, ..drained() };
+        let outcome = DemoOutcome { tally, ..DemoOutcome::default() };
         assert!(outcome.is_success());
         let text = table(&outcome);
         assert!(text.contains("PASSED"), "{text}");
@@ -318,8 +319,8 @@ mod tests {
 
     #[test]
     fn a_lost_message_fails_the_demo_and_is_named() {
-        let tally = Tally { missing: 1, arrived: 9, ..drained() };
-        let outcome = Outcome { tally, examples_of_missing: vec![(4, 17)], ..Outcome::default() };
+        let tally = MessageCounts { missing: 1, arrived: 9, ..drained() };
+        let outcome = DemoOutcome { tally, examples_of_missing: vec![(4, 17)], ..DemoOutcome::default() };
         assert!(!outcome.is_success());
         let text = table(&outcome);
         assert!(text.contains("FAILED: 1 acknowledged messages") && text.contains("4/17"), "{text}");
@@ -327,16 +328,16 @@ mod tests {
 
     #[test]
     fn a_message_that_was_never_acknowledged_fails_the_demo() {
-        let tally = Tally { acknowledged: 9, arrived: 9, ..drained() };
-        let outcome = Outcome { tally, ..Outcome::default() };
+        let tally = MessageCounts { acknowledged: 9, arrived: 9, ..drained() };
+        let outcome = DemoOutcome { tally, ..DemoOutcome::default() };
         assert!(!outcome.is_success());
         assert!(table(&outcome).contains("FAILED: 1 messages were not acknowledged"));
     }
 
     #[test]
     fn written_bytes_are_divided_by_the_messages_of_both_lives() {
-        let written = Written { bytes: 4096, syncs: 7, messages: 4 };
-        let text = table(&Outcome { written, ..Outcome::default() });
+        let written = StoreWriteCounters { bytes: 4096, syncs: 7, messages: 4 };
+        let text = table(&DemoOutcome { written, ..DemoOutcome::default() });
         assert!(text.lines().any(|line| line.contains("per message") && line.ends_with("1.0 KiB")), "{text}");
     }
 

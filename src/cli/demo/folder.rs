@@ -13,12 +13,12 @@ const REMOVALS_MAX: u32 = 10;
 
 /// A folder that is removed on drop.
 #[derive(Debug)]
-pub struct Folder {
+pub struct TempFolder {
     path: PathBuf,
     keep: bool,
 }
 
-impl Folder {
+impl TempFolder {
     /// Creates a folder in the system's temporary directory.
     ///
     /// # Errors
@@ -51,7 +51,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempFolder {
     fn drop(&mut self) {
         if self.keep {
             return;
@@ -73,8 +73,8 @@ mod tests {
     #[test]
     fn a_folder_is_private_and_goes_away_with_its_owner_unless_it_is_kept() {
         let parent = tempfile::tempdir().unwrap();
-        let first = Folder::create_in(parent.path()).unwrap();
-        let mut second = Folder::create_in(parent.path()).unwrap();
+        let first = TempFolder::create_in(parent.path()).unwrap();
+        let mut second = TempFolder::create_in(parent.path()).unwrap();
         assert_ne!(first.path(), second.path());
         assert_eq!(std::fs::metadata(first.path()).unwrap().permissions().mode() & 0o777, 0o700);
         std::fs::write(first.path().join("file"), "x").unwrap();

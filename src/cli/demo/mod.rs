@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use tokio::signal::unix::{SignalKind, signal};
 
-use folder::Folder;
+use folder::TempFolder;
 
 /// Exit code after Ctrl-C, as shells have it.
 const INTERRUPTED: u8 = 130;
@@ -65,7 +65,7 @@ pub fn run(args: DemoArgs) -> anyhow::Result<ExitCode> {
         );
     }
     let program = std::env::current_exe().context("locating this program")?;
-    let mut folder = Folder::create().context("creating the demo's folder")?;
+    let mut folder = TempFolder::create().context("creating the demo's folder")?;
     if args.keep_dir {
         folder.keep();
     }
@@ -93,7 +93,7 @@ pub fn run(args: DemoArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn say_if_kept(folder: &Folder, kept: bool) {
+fn say_if_kept(folder: &TempFolder, kept: bool) {
     if kept {
         let text = format!("the stores, configurations and logs are in {}\n", folder.path().display());
         let _reader_is_gone = crate::output::show(&text);

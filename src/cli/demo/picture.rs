@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::checker::Tally;
+use super::checker::MessageCounts;
 
 /// The most samples of the curve. At this count every second one is discarded.
 const SAMPLES_MAX: usize = 4096;
@@ -25,7 +25,7 @@ const REST_SHARE: f64 = 0.12;
 
 /// What is done to the gateway and its uplink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum ScriptEvent {
     /// The uplink is cut.
     Cut,
     /// The gateway is killed.
@@ -38,7 +38,7 @@ pub enum Event {
     Stopped,
 }
 
-impl Event {
+impl ScriptEvent {
     /// What the demo says. `messages` is the number that the event is about.
     pub(crate) fn sentence(self, messages: u64) -> String {
         let messages = number(messages);
@@ -64,7 +64,7 @@ impl Event {
 
 /// What the terminal can show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Style {
+pub struct TerminalFeatures {
     pub colour: bool,
     /// Whether Unicode line and block characters can be used.
     pub blocks: bool,
@@ -72,17 +72,17 @@ pub struct Style {
 
 /// Everything that is drawn.
 #[derive(Clone, Debug, Default)]
-pub struct Picture {
+pub struct ProgressPicture {
     /// Simulated devices.
     pub devices: u16,
     /// How long the devices publish.
     pub seconds: u64,
     /// Messages so far.
-    pub tally: Tally,
+    pub tally: MessageCounts,
     /// Messages in the gateway; `None` while it is down.
     pub waiting: Option<u64>,
     samples: Vec<(f64, Option<u64>)>,
-    events: Vec<(f64, Event, String)>,
+    events: Vec<(f64, ScriptEvent, String)>,
 }
 
 /// Formats a number with thousands separators: `12,345`.
@@ -98,7 +98,7 @@ pub fn number(value: u64) -> String {
     text
 }
 
-impl Picture {
+impl ProgressPicture {
     pub fn new(devices: u16, seconds: u64) -> Self {
         Self { devices, seconds, ..Self::default() }
     }
@@ -116,10 +116,10 @@ impl Picture {
     }
 
     /// Records the event, and returns the sentence for it.
-    pub fn event(&mut self, elapsed: Duration, event: Event) -> &str {
+    pub fn event(&mut self, elapsed: Duration, event: ScriptEvent) -> &str {
         let messages = match event {
             // Count only acknowledged messages that have not arrived: the devices resend all others.
-            Event::Killed => self.tally.missing,
+            ScriptEvent::Killed => self.tally.missing,
             _ => self.waiting.unwrap_or(0),
         };
         let sentence = event.sentence(messages);
@@ -127,22 +127,22 @@ impl Picture {
         self.events.last().map_or("", |(_, _, sentence)| sentence)
     }
 
-    fn has(&self, event: Event) -> bool {
+    fn has(&self, event: ScriptEvent) -> bool {
         self.events.iter().any(|(_, known, _)| *known == event)
     }
 
     fn is_cut(&self) -> bool {
-        self.has(Event::Cut) && !self.has(Event::Repaired)
+        self.has(ScriptEvent::Cut) && !self.has(ScriptEvent::Repaired)
     }
 
     fn is_killed(&self) -> bool {
-        self.has(Event::Killed) && !self.has(Event::Restarted)
+        self.has(ScriptEvent::Killed) && !self.has(ScriptEvent::Restarted)
     }
 
     /// The lines, each at most `width` columns wide.
-    pub fn lines(&self, width: usize, style: Style) -> Vec<String> {
+    pub fn lines(&self, width: usize, style: TerminalFeatures) -> Vec<String> {
         let width = width.min(WIDTH_MAX);
-        let mut lines = self.way(width, style);
+        let mut lines = self.path_lines(width, style);
         lines.push(String::new());
         lines.extend(self.curve(width - MARGIN, style));
         lines.push(String::new());
@@ -151,7 +151,7 @@ impl Picture {
     }
 
     /// The two lines that show the path from the devices to the central broker, with the counts at each stop.
-    fn way(&self, width: usize, style: Style) -> Vec<String> {
+    fn path_lines(&self, width: usize, style: TerminalFeatures) -> Vec<String> {
         let gateway_at = width / 3;
         let center_at = width - CENTER_COLUMNS;
         let dash = if style.blocks { "─" } else { "-" };
@@ -185,7 +185,7 @@ impl Picture {
     }
 
     /// The lines of the chart of the gateway's backlog over time.
-    fn curve(&self, columns: usize, style: Style) -> Vec<String> {
+    fn curve(&self, columns: usize, style: TerminalFeatures) -> Vec<String> {
         let now = self.samples.last().map_or(0.0, |(at, _)| *at);
         let span = (self.seconds as f64 * (1.0 + REST_SHARE)).max(now) + 0.001;
         let column_of = |at: f64| ((at / span * columns as f64) as usize).min(columns - 1);
@@ -218,7 +218,7 @@ impl Picture {
         heights: &[Option<Option<u64>>],
         most: u64,
         column_of: &dyn Fn(f64) -> usize,
-        style: Style,
+        style: TerminalFeatures,
     ) -> String {
         let label = match row {
             0 => "0".to_owned(),
@@ -228,8 +228,8 @@ impl Picture {
         };
         let at =
             |event| self.events.iter().find(|(_, known, _)| *known == event).map(|(at, ..)| column_of(*at));
-        let cut = at(Event::Cut).unwrap_or(usize::MAX);
-        let back = at(Event::Repaired).unwrap_or(usize::MAX);
+        let cut = at(ScriptEvent::Cut).unwrap_or(usize::MAX);
+        let back = at(ScriptEvent::Repaired).unwrap_or(usize::MAX);
         let mut line = format!("{label:>0$} {1}", MARGIN - 2, if style.blocks { "│" } else { "|" });
         let mut painted = "";
         for (column, height) in heights.iter().enumerate() {
@@ -268,7 +268,7 @@ impl Picture {
 }
 
 /// The part of a column that lies in a row.
-fn block(waiting: u64, most: u64, row: usize, style: Style) -> char {
+fn block(waiting: u64, most: u64, row: usize, style: TerminalFeatures) -> char {
     const BLOCKS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let eighths = (waiting as f64 / most.max(1) as f64 * (ROWS * 8) as f64).ceil() as usize;
     let here = eighths.saturating_sub(row * 8).min(8);
@@ -285,11 +285,11 @@ const BOLD: &str = "\x1b[1m";
 const PLAIN: &str = "\x1b[0m";
 
 /// `text` in a colour, if there are colours.
-pub(crate) fn painted(text: &str, good: bool, style: Style) -> String {
+pub(crate) fn painted(text: &str, good: bool, style: TerminalFeatures) -> String {
     paint(text, if good { GREEN } else { RED }, style)
 }
 
-fn paint(text: &str, colour: &str, style: Style) -> String {
+fn paint(text: &str, colour: &str, style: TerminalFeatures) -> String {
     if style.colour { format!("{colour}{text}{PLAIN}") } else { text.to_owned() }
 }
 
@@ -298,16 +298,16 @@ mod tests {
     use super::*;
 
     /// A whole demo: it rises from 5 s to 15 s, with a kill at 10 s, and falls to 17 s.
-    fn played(messages: u64) -> Picture {
-        let mut picture = Picture { devices: 500, seconds: 20, ..Picture::default() };
+    fn played(messages: u64) -> ProgressPicture {
+        let mut picture = ProgressPicture { devices: 500, seconds: 20, ..ProgressPicture::default() };
         for tenth in 0..=220_u64 {
             let at = Duration::from_millis(tenth * 100);
             match tenth {
-                50 => drop(picture.event(at, Event::Cut)),
-                100 => drop(picture.event(at, Event::Killed)),
-                110 => drop(picture.event(at, Event::Restarted)),
-                150 => drop(picture.event(at, Event::Repaired)),
-                200 => drop(picture.event(at, Event::Stopped)),
+                50 => drop(picture.event(at, ScriptEvent::Cut)),
+                100 => drop(picture.event(at, ScriptEvent::Killed)),
+                110 => drop(picture.event(at, ScriptEvent::Restarted)),
+                150 => drop(picture.event(at, ScriptEvent::Repaired)),
+                200 => drop(picture.event(at, ScriptEvent::Stopped)),
                 _ => {}
             }
             let share = match tenth {
@@ -315,7 +315,8 @@ mod tests {
                 150..170 => (170 - tenth) * 5,
                 _ => 0,
             };
-            picture.tally = Tally { published: messages, arrived: messages, ..Tally::default() };
+            picture.tally =
+                MessageCounts { published: messages, arrived: messages, ..MessageCounts::default() };
             picture.waiting = (!(100..110).contains(&tenth)).then_some(messages * share / 100);
             picture.sample(at);
         }
@@ -328,7 +329,7 @@ mod tests {
             let picture = played(messages);
             for width in SIZE_MIN.0 - 1..200 {
                 for blocks in [false, true] {
-                    let lines = picture.lines(width, Style { colour: false, blocks });
+                    let lines = picture.lines(width, TerminalFeatures { colour: false, blocks });
                     assert!(
                         lines.iter().all(|line| line.chars().count() <= width),
                         "{width}\n{}",
@@ -343,7 +344,7 @@ mod tests {
 
     #[test]
     fn the_curve_rises_while_the_uplink_is_cut_and_falls_when_it_is_back() {
-        let lines = played(9_000).lines(79, Style::default());
+        let lines = played(9_000).lines(79, TerminalFeatures::default());
         let height = |column: usize| {
             let filled = |line: &&String| line.chars().nth(column).is_some_and(|c| c == '#');
             lines[3..3 + ROWS].iter().filter(filled).count()
@@ -361,21 +362,23 @@ mod tests {
 
     #[test]
     fn the_kill_counts_only_what_the_gateway_has_acknowledged() {
-        let tally = Tally { missing: 2_493, ..Tally::default() };
-        let mut picture = Picture { tally, waiting: Some(2_520), ..Picture::default() };
-        assert!(picture.event(Duration::ZERO, Event::Killed).contains("2,493 acknowledged"));
+        let tally = MessageCounts { missing: 2_493, ..MessageCounts::default() };
+        let mut picture = ProgressPicture { tally, waiting: Some(2_520), ..ProgressPicture::default() };
+        assert!(picture.event(Duration::ZERO, ScriptEvent::Killed).contains("2,493 acknowledged"));
     }
 
     #[test]
     fn what_is_cut_or_killed_is_said_without_colours() {
-        let mut picture = Picture { devices: 20, seconds: 20, waiting: Some(7), ..Picture::default() };
-        let way = |picture: &Picture| picture.lines(79, Style::default())[..2].join("\n");
-        assert!(way(&picture).contains("GATEWAY") && !way(&picture).contains('X'));
-        picture.event(Duration::ZERO, Event::Cut);
-        assert!(way(&picture).contains("X CUT X") && way(&picture).contains("7 wait"));
+        let mut picture =
+            ProgressPicture { devices: 20, seconds: 20, waiting: Some(7), ..ProgressPicture::default() };
+        let path_lines =
+            |picture: &ProgressPicture| picture.lines(79, TerminalFeatures::default())[..2].join("\n");
+        assert!(path_lines(&picture).contains("GATEWAY") && !path_lines(&picture).contains('X'));
+        picture.event(Duration::ZERO, ScriptEvent::Cut);
+        assert!(path_lines(&picture).contains("X CUT X") && path_lines(&picture).contains("7 wait"));
         picture.waiting = None;
-        picture.event(Duration::ZERO, Event::Killed);
-        assert!(way(&picture).contains("X KILLED") && way(&picture).contains("is down"));
+        picture.event(Duration::ZERO, ScriptEvent::Killed);
+        assert!(path_lines(&picture).contains("X KILLED") && path_lines(&picture).contains("is down"));
     }
 
     #[test]

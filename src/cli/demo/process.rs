@@ -1,6 +1,6 @@
 //! The demo's brokers: child processes of this program, each with its own folder, configuration and log.
 //!
-//! A child is killed when its [`Broker`] is dropped, on every path out of the demo.
+//! A child is killed when its [`BrokerProcess`] is dropped, on every path out of the demo.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -34,7 +34,7 @@ const VARIABLE_PREFIX: &str = "TIDEGATE";
 
 /// A broker of the demo, with its files and its current process. It can be killed and started again.
 #[derive(Debug)]
-pub struct Broker {
+pub struct BrokerProcess {
     name: &'static str,
     address: SocketAddr,
     config: PathBuf,
@@ -44,7 +44,7 @@ pub struct Broker {
     peak_memory: PeakMemory,
 }
 
-impl Broker {
+impl BrokerProcess {
     /// Prepares a broker in a new folder `name` of `parent`, listening on `address`. `upstream`: where its
     /// bridge goes.
     ///
@@ -101,7 +101,7 @@ impl Broker {
         let start = Instant::now();
         loop {
             self.check_alive()?;
-            if self.ask("/health/ready").await.is_ok() {
+            if self.admin_get("/health/ready").await.is_ok() {
                 return Ok(start.elapsed());
             }
             if start.elapsed() > Duration::from_millis(READY_MILLIS_MAX) {
@@ -131,7 +131,7 @@ impl Broker {
     /// When it does not respond.
     pub async fn status(&mut self) -> anyhow::Result<Status> {
         self.sample_memory();
-        let text = self.ask("/status").await?;
+        let text = self.admin_get("/status").await?;
         serde_json::from_str(&text).with_context(|| format!("the status of the {}", self.name))
     }
 
@@ -152,10 +152,10 @@ impl Broker {
         }
     }
 
-    async fn ask(&self, path: &'static str) -> anyhow::Result<String> {
+    async fn admin_get(&self, path: &'static str) -> anyhow::Result<String> {
         let socket = self.data_dir.join("admin.sock");
-        let answer = tokio::task::spawn_blocking(move || client::get(&socket, path)).await?;
-        answer.with_context(|| format!("asking the {}", self.name))
+        let response = tokio::task::spawn_blocking(move || client::get(&socket, path)).await?;
+        response.with_context(|| format!("asking the {}", self.name))
     }
 
     fn sample_memory(&mut self) {
@@ -222,8 +222,8 @@ mod tests {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
     }
 
-    fn prepared(dir: &Path) -> Broker {
-        Broker::prepare(dir, "gateway", SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), None).unwrap()
+    fn prepared(dir: &Path) -> BrokerProcess {
+        BrokerProcess::prepare(dir, "gateway", SocketAddr::from((Ipv4Addr::LOCALHOST, 1)), None).unwrap()
     }
 
     async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {

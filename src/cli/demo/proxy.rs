@@ -22,13 +22,13 @@ pub(crate) const DEAD_MILLIS: u64 = 1500;
 
 /// A running proxy. It stops on drop.
 #[derive(Debug)]
-pub struct Proxy {
+pub struct UplinkProxy {
     address: SocketAddr,
     up: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
-impl Proxy {
+impl UplinkProxy {
     /// Listens on a free loopback port and forwards to `target`.
     ///
     /// # Errors
@@ -56,7 +56,7 @@ impl Proxy {
     }
 }
 
-impl Drop for Proxy {
+impl Drop for UplinkProxy {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -108,9 +108,9 @@ mod tests {
         runtime.block_on(async { tokio::time::timeout(Duration::from_secs(20), test).await.unwrap() });
     }
 
-    async fn target() -> (TcpListener, Proxy) {
+    async fn target() -> (TcpListener, UplinkProxy) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let proxy = Proxy::start(listener.local_addr().unwrap()).await.unwrap();
+        let proxy = UplinkProxy::start(listener.local_addr().unwrap()).await.unwrap();
         (listener, proxy)
     }
 

@@ -10,13 +10,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::DemoArgs;
-use super::checker::{Checker, Tally};
+use super::checker::{DeliveryChecker, MessageCounts};
 use super::client::{self, PublishRate};
-use super::device::{Consumer, Device, SharedChecker};
-use super::display::{Outcome, Screen, Written};
-use super::picture::Event;
-use super::process::{Broker, free_addresses};
-use super::proxy::Proxy;
+use super::device::{CentralConsumer, SharedChecker, SimulatedDevice};
+use super::display::{DemoDisplay, DemoOutcome, StoreWriteCounters};
+use super::picture::ScriptEvent;
+use super::process::{BrokerProcess, free_addresses};
+use super::proxy::UplinkProxy;
 
 /// Milliseconds that the backlog gets to drain after the devices stopped.
 pub(crate) const DRAIN_MILLIS_MAX: u64 = 30_000;
@@ -44,26 +44,26 @@ const RESTARTED_PERCENT: u64 = 25;
 /// # Errors
 /// When something other than the outcome goes wrong: a process does not start or ends by itself, a folder
 /// cannot be written.
-pub async fn play(args: &DemoArgs, folder: &Path, program: &Path) -> anyhow::Result<Outcome> {
+pub async fn play(args: &DemoArgs, folder: &Path, program: &Path) -> anyhow::Result<DemoOutcome> {
     let mut stage = Stage::set_up(args, folder, program.to_owned()).await?;
     let share = |percent: u64| Duration::from_millis(args.seconds * 10 * percent);
     stage.screen.begin();
     stage.connect_devices(args);
     stage.watch(share(NORMAL_PERCENT), |_| false).await?;
     stage.proxy.cut();
-    stage.screen.event(Event::Cut);
+    stage.screen.event(ScriptEvent::Cut);
     stage.watch(share(CUT_PERCENT), |_| false).await?;
     stage.kill_and_restart().await?;
     stage.watch(share(RESTARTED_PERCENT), |_| false).await?;
     stage.proxy.repair();
-    stage.screen.event(Event::Repaired);
+    stage.screen.event(ScriptEvent::Repaired);
     stage.checker.lock().begin_drain(Instant::now());
     let rest = share(100 - NORMAL_PERCENT - CUT_PERCENT - RESTARTED_PERCENT);
     stage.watch(rest, |_| false).await?;
     stage.publishing.send_replace(false);
-    stage.screen.event(Event::Stopped);
+    stage.screen.event(ScriptEvent::Stopped);
     let drain_max = Duration::from_millis(DRAIN_MILLIS_MAX);
-    stage.watch(drain_max, Tally::is_drained).await?;
+    stage.watch(drain_max, MessageCounts::is_drained).await?;
     stage.wait_until_empty().await?;
     stage.finish(args).await
 }
@@ -71,26 +71,26 @@ pub async fn play(args: &DemoArgs, folder: &Path, program: &Path) -> anyhow::Res
 /// Everything that runs. It all stops on drop.
 struct Stage {
     program: PathBuf,
-    gateway: Broker,
-    datacenter: Broker,
-    proxy: Proxy,
+    gateway: BrokerProcess,
+    datacenter: BrokerProcess,
+    proxy: UplinkProxy,
     clients: JoinSet<()>,
     checker: SharedChecker,
     publishing: watch::Sender<bool>,
-    screen: Screen,
+    screen: DemoDisplay,
     latest: Option<Status>,
     queued_max: u64,
-    written: Written,
+    written: StoreWriteCounters,
     restart: Duration,
 }
 
 impl Stage {
     async fn set_up(args: &DemoArgs, folder: &Path, program: PathBuf) -> anyhow::Result<Self> {
         let [gateway, datacenter] = free_addresses()?;
-        let mut datacenter = Broker::prepare(folder, "datacenter", datacenter, None)?;
-        let proxy = Proxy::start(datacenter.address()).await.context("opening the uplink")?;
-        let mut gateway = Broker::prepare(folder, "gateway", gateway, Some(proxy.address()))?;
-        let mut screen = Screen::stdout(args);
+        let mut datacenter = BrokerProcess::prepare(folder, "datacenter", datacenter, None)?;
+        let proxy = UplinkProxy::start(datacenter.address()).await.context("opening the uplink")?;
+        let mut gateway = BrokerProcess::prepare(folder, "gateway", gateway, Some(proxy.address()))?;
+        let mut screen = DemoDisplay::stdout(args);
         screen.say(&introduction(args, &gateway, &datacenter));
         datacenter.start(&program)?;
         datacenter.wait_until_ready().await?;
@@ -102,22 +102,22 @@ impl Stage {
             datacenter,
             proxy,
             clients: JoinSet::new(),
-            checker: SharedChecker::new(Checker::new(usize::from(args.devices))),
+            checker: SharedChecker::new(DeliveryChecker::new(usize::from(args.devices))),
             publishing: watch::channel(true).0,
             screen,
             latest: None,
             queued_max: 0,
-            written: Written::default(),
+            written: StoreWriteCounters::default(),
             restart: Duration::ZERO,
         };
         stage.connect_consumer().await?;
-        stage.wait_for_link().await?;
+        stage.wait_for_bridge().await?;
         Ok(stage)
     }
 
     async fn connect_consumer(&mut self) -> anyhow::Result<()> {
         let (subscribed, mut granted) = watch::channel(false);
-        let consumer = Consumer::new(self.checker.clone(), subscribed);
+        let consumer = CentralConsumer::new(self.checker.clone(), subscribed);
         self.clients.spawn(client::run(self.datacenter.address(), consumer, None, 0));
         let granted = granted.wait_for(|granted| *granted);
         tokio::time::timeout(Duration::from_millis(SETUP_MILLIS_MAX), granted)
@@ -128,10 +128,10 @@ impl Stage {
 
     /// Waits for the bridge to connect, so that the first phase shows messages passing through. A timeout is
     /// not an error.
-    async fn wait_for_link(&mut self) -> anyhow::Result<()> {
+    async fn wait_for_bridge(&mut self) -> anyhow::Result<()> {
         let end = Instant::now() + Duration::from_millis(SETUP_MILLIS_MAX);
         while Instant::now() < end {
-            self.look().await?;
+            self.poll_status().await?;
             let is_up = |status: &Status| status.links.iter().any(|link| link.connected_since.is_some());
             if self.latest.as_ref().is_some_and(is_up) {
                 return Ok(());
@@ -144,7 +144,7 @@ impl Stage {
 
     fn connect_devices(&mut self, args: &DemoArgs) {
         for index in 0..usize::from(args.devices) {
-            let device = Device::new(index, self.checker.clone());
+            let device = SimulatedDevice::new(index, self.checker.clone());
             let pace = PublishRate { per_second: args.rate, publishing: self.publishing.subscribe() };
             let seed = u64::from(std::process::id()) << 32 | index as u64;
             self.clients.spawn(client::run(self.gateway.address(), device, Some(pace), seed));
@@ -152,10 +152,10 @@ impl Stage {
     }
 
     /// Shows progress until `time` has passed or `done` holds.
-    async fn watch(&mut self, time: Duration, done: impl Fn(&Tally) -> bool) -> anyhow::Result<()> {
+    async fn watch(&mut self, time: Duration, done: impl Fn(&MessageCounts) -> bool) -> anyhow::Result<()> {
         let end = Instant::now() + time;
         loop {
-            self.look().await?;
+            self.poll_status().await?;
             let tally = self.show();
             let left = end.saturating_duration_since(Instant::now());
             if done(&tally) || left.is_zero() {
@@ -171,13 +171,13 @@ impl Stage {
         let end = Instant::now() + DOWN;
         while self.queued() != Some(0) && Instant::now() < end {
             tokio::time::sleep(PROGRESS_INTERVAL / 4).await;
-            self.look().await?;
+            self.poll_status().await?;
         }
         self.show();
         Ok(())
     }
 
-    async fn look(&mut self) -> anyhow::Result<()> {
+    async fn poll_status(&mut self) -> anyhow::Result<()> {
         self.gateway.check_alive()?;
         self.datacenter.check_alive()?;
         self.latest = self.gateway.status().await.ok();
@@ -189,7 +189,7 @@ impl Stage {
         self.latest.as_ref().map(|status| status.queues_total.messages)
     }
 
-    fn show(&mut self) -> Tally {
+    fn show(&mut self) -> MessageCounts {
         let tally = self.checker.lock().tally();
         self.screen.progress(tally, self.queued());
         tally
@@ -200,7 +200,7 @@ impl Stage {
         self.gateway.kill().await.context("killing the gateway")?;
         self.latest = None;
         self.show();
-        self.screen.event(Event::Killed);
+        self.screen.event(ScriptEvent::Killed);
         // Keep the gateway down long enough for the user to see it in the picture.
         let end = Instant::now() + DOWN;
         while Instant::now() < end {
@@ -209,9 +209,9 @@ impl Stage {
         }
         self.gateway.start(&self.program)?;
         self.restart = self.gateway.wait_until_ready().await?;
-        self.look().await?;
+        self.poll_status().await?;
         self.show();
-        self.screen.event(Event::Restarted);
+        self.screen.event(ScriptEvent::Restarted);
         Ok(())
     }
 
@@ -224,7 +224,7 @@ impl Stage {
         }
     }
 
-    async fn finish(mut self, args: &DemoArgs) -> anyhow::Result<Outcome> {
+    async fn finish(mut self, args: &DemoArgs) -> anyhow::Result<DemoOutcome> {
         self.add_written().await;
         let peak_memory = self.gateway.peak_memory();
         // Stop the simulated clients first, so that the counts are final.
@@ -233,7 +233,7 @@ impl Stage {
         self.datacenter.kill().await.context("stopping the central broker")?;
         let outcome = {
             let checker = self.checker.lock();
-            Outcome {
+            DemoOutcome {
                 devices: usize::from(args.devices),
                 tally: checker.tally(),
                 examples_of_missing: checker.examples_of_missing(EXAMPLES_MAX),
@@ -250,7 +250,7 @@ impl Stage {
     }
 }
 
-fn introduction(args: &DemoArgs, gateway: &Broker, datacenter: &Broker) -> String {
+fn introduction(args: &DemoArgs, gateway: &BrokerProcess, datacenter: &BrokerProcess) -> String {
     format!(
         "{} devices send {} messages a second for {} s. Watch the gateway's backlog.\n\
          gateway mqtt://{}  central broker mqtt://{}\n",

@@ -8,9 +8,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::checker::{Checker, Tally};
+use super::checker::{DeliveryChecker, MessageCounts};
 use super::client::{PublishRate, run as run_client};
-use super::device::{Device, SharedChecker};
+use super::device::{SharedChecker, SimulatedDevice};
 
 fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -29,15 +29,15 @@ impl Scene {
     async fn start(per_second: u32) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address: SocketAddr = listener.local_addr().unwrap();
-        let checker = SharedChecker::new(Checker::new(1));
+        let checker = SharedChecker::new(DeliveryChecker::new(1));
         let publishing = watch::channel(true).0;
         let pace = PublishRate { per_second, publishing: publishing.subscribe() };
-        let device = Device::new(0, checker.clone());
+        let device = SimulatedDevice::new(0, checker.clone());
         let device = tokio::spawn(run_client(address, device, Some(pace), 1));
         Self { listener, checker, publishing, device }
     }
 
-    fn tally(&self) -> Tally {
+    fn tally(&self) -> MessageCounts {
         self.checker.lock().tally()
     }
 

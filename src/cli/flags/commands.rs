@@ -1,10 +1,10 @@
 //! What each command does, and which flags it uses. Pure.
 
-use super::{Line, Unused};
+use super::{TypedCommandLine, UnusedFlag};
 
 /// What a command does to a gateway or its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum CommandEffect {
     /// It changes nothing that exists.
     Reads,
     Changes,
@@ -24,7 +24,7 @@ const REMOTE: Flags = "--gateway --via --username --password-file --ca-file --ce
 const CONDITIONS: Flags = "--filter --where --since --until";
 
 /// The commands that ask the running gateway which [`FILE`] leads to.
-const ASKING: &[Usage] = &[
+const ASKING: &[CommandSpec] = &[
     reads("status", &[FILE, REMOTE, "--socket --config-if-exists --all --json --overview --alert"]),
     reads("clients", &[FILE, REMOTE, "--json"]),
     reads("why", &[FILE, REMOTE, "--json"]),
@@ -63,7 +63,7 @@ const ASKING: &[Usage] = &[
 ];
 
 /// The commands that work on files, and `reload`, which itself tells whose file was read.
-const OTHERS: &[Usage] = &[
+const OTHERS: &[CommandSpec] = &[
     changes("run", &[FILE, OVERRIDES, "--standby --verbose"]),
     changes("reload", &[FILE, OVERRIDES]),
     reads("check", &[FILE, OVERRIDES, "--user --topic --show"]),
@@ -93,7 +93,7 @@ const OTHERS: &[Usage] = &[
 
 /// When arguments that a command takes have no effect.
 #[derive(Clone, Copy, Debug)]
-enum When {
+enum IgnoredWhen {
     Beside(&'static str),
     Without(&'static str),
 }
@@ -101,16 +101,16 @@ enum When {
 /// The first word of a command, arguments, when those have no effect, and the advice. The first line that
 /// applies counts. clap's `requires` is not enough: it does not apply beside a flag that conflicts with the
 /// required one.
-const PAIRS: [(Flags, Flags, When, &str); 9] = [
-    ("queue", "--topic", When::Without("--via"), TOPIC_OF_MESSAGES),
-    (MAY_ASK_REMOTELY, REMOTE, When::Without("--via"), "it belongs to --via; leave it out"),
-    (MAY_ASK_REMOTELY, FILE, When::Beside("--via"), GATEWAY_IS_REMOTE),
-    ("status", "--config-if-exists", When::Beside("--via"), GATEWAY_IS_REMOTE),
-    ("fleet", "--all", When::Beside("--alert"), "--alert lists no gateways"),
-    ("support", "FILE", When::Beside("--config-only"), "--config-only prints to standard output"),
-    ("cert", FILE, When::Beside("--dir"), "--dir names the CA's folder; give only one of them"),
-    ("passwd", "--iterations", When::Without("--scram"), "it belongs to --scram; leave it out"),
-    ("init", "--renews", When::Beside("--unpacker"), "it is for a gateway; leave it out"),
+const PAIRS: [(Flags, Flags, IgnoredWhen, &str); 9] = [
+    ("queue", "--topic", IgnoredWhen::Without("--via"), TOPIC_OF_MESSAGES),
+    (MAY_ASK_REMOTELY, REMOTE, IgnoredWhen::Without("--via"), "it belongs to --via; leave it out"),
+    (MAY_ASK_REMOTELY, FILE, IgnoredWhen::Beside("--via"), GATEWAY_IS_REMOTE),
+    ("status", "--config-if-exists", IgnoredWhen::Beside("--via"), GATEWAY_IS_REMOTE),
+    ("fleet", "--all", IgnoredWhen::Beside("--alert"), "--alert lists no gateways"),
+    ("support", "FILE", IgnoredWhen::Beside("--config-only"), "--config-only prints to standard output"),
+    ("cert", FILE, IgnoredWhen::Beside("--dir"), "--dir names the CA's folder; give only one of them"),
+    ("passwd", "--iterations", IgnoredWhen::Without("--scram"), "it belongs to --scram; leave it out"),
+    ("init", "--renews", IgnoredWhen::Beside("--unpacker"), "it is for a gateway; leave it out"),
 ];
 
 const MAY_ASK_REMOTELY: &str = "status clients why top log queue txn";
@@ -122,13 +122,13 @@ const NOT_USED: &str = "this command does not use it; leave it out";
 
 /// What one command does, and the flags that it uses.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Usage {
+pub(super) struct CommandSpec {
     command: &'static str,
-    pub effect: Effect,
+    pub effect: CommandEffect,
     flags: &'static [Flags],
 }
 
-impl Usage {
+impl CommandSpec {
     /// A command that is not listed counts as one that deletes, and uses no flag.
     pub(super) fn of(command: &str) -> Self {
         let listed = ASKING.iter().chain(OTHERS).find(|usage| usage.command == command);
@@ -141,14 +141,14 @@ impl Usage {
     }
 
     /// The arguments of `line` that have no effect.
-    pub(super) fn unused(&self, line: &Line<'_>) -> Vec<Unused> {
+    pub(super) fn unused(&self, line: &TypedCommandLine<'_>) -> Vec<UnusedFlag> {
         if line.has("--via") && !self.uses("--via") {
-            return vec![Unused { flag: "--via".to_owned(), advice: READ_ONLY }];
+            return vec![UnusedFlag { flag: "--via".to_owned(), advice: READ_ONLY }];
         }
         let unused = |argument: &String| {
             let is_unlisted = line.flags.contains(argument) && !self.uses(argument);
             let advice = advice_for_pair(argument, line).or(is_unlisted.then_some(NOT_USED))?;
-            Some(Unused { flag: argument.clone(), advice })
+            Some(UnusedFlag { flag: argument.clone(), advice })
         };
         line.flags.iter().chain(&line.operands).filter_map(unused).collect()
     }
@@ -159,14 +159,14 @@ impl Usage {
 }
 
 /// The advice for an `argument` that has no effect because of the others in `line`.
-fn advice_for_pair(argument: &str, line: &Line<'_>) -> Option<&'static str> {
+fn advice_for_pair(argument: &str, line: &TypedCommandLine<'_>) -> Option<&'static str> {
     let first_word = line.command.split(' ').next()?;
     PAIRS.into_iter().find_map(|(commands, arguments, when, advice)| {
-        let holds = match when {
-            When::Beside(other) => line.has(other),
-            When::Without(other) => !line.has(other),
+        let applies = match when {
+            IgnoredWhen::Beside(other) => line.has(other),
+            IgnoredWhen::Without(other) => !line.has(other),
         };
-        (holds && has_word(commands, first_word) && has_word(arguments, argument)).then_some(advice)
+        (applies && has_word(commands, first_word) && has_word(arguments, argument)).then_some(advice)
     })
 }
 
@@ -174,16 +174,16 @@ fn has_word(words: &str, wanted: &str) -> bool {
     words.split(' ').any(|word| word == wanted)
 }
 
-const fn reads(command: &'static str, flags: &'static [Flags]) -> Usage {
-    Usage { command, effect: Effect::Reads, flags }
+const fn reads(command: &'static str, flags: &'static [Flags]) -> CommandSpec {
+    CommandSpec { command, effect: CommandEffect::Reads, flags }
 }
 
-const fn changes(command: &'static str, flags: &'static [Flags]) -> Usage {
-    Usage { command, effect: Effect::Changes, flags }
+const fn changes(command: &'static str, flags: &'static [Flags]) -> CommandSpec {
+    CommandSpec { command, effect: CommandEffect::Changes, flags }
 }
 
-const fn deletes(command: &'static str, flags: &'static [Flags]) -> Usage {
-    Usage { command, effect: Effect::Deletes, flags }
+const fn deletes(command: &'static str, flags: &'static [Flags]) -> CommandSpec {
+    CommandSpec { command, effect: CommandEffect::Deletes, flags }
 }
 
 #[cfg(test)]
@@ -193,8 +193,8 @@ mod tests {
     fn unused(typed: &str) -> Vec<String> {
         let words = ["tidegate"].into_iter().chain(typed.split(' '));
         let matches = crate::command().try_get_matches_from(words).unwrap();
-        let line = Line::new(&matches);
-        Usage::of(&line.command).unused(&line).into_iter().map(|unused| unused.flag).collect()
+        let line = TypedCommandLine::new(&matches);
+        CommandSpec::of(&line.command).unused(&line).into_iter().map(|unused| unused.flag).collect()
     }
 
     #[test]
@@ -206,7 +206,7 @@ mod tests {
                 open.extend(command.get_subcommands().map(|it| (format!("{name} {}", it.get_name()), it)));
                 continue;
             }
-            let usage = Usage::of(&name);
+            let usage = CommandSpec::of(&name);
             assert_eq!(usage.command, name, "the command is not listed");
             for long in command.get_arguments().filter_map(clap::Arg::get_long) {
                 assert!(usage.uses(&format!("--{long}")), "{name} --{long} is not listed");
@@ -216,8 +216,8 @@ mod tests {
 
     #[test]
     fn a_command_that_is_not_listed_refuses_each_flag() {
-        let usage = Usage::of("queue shred");
-        assert!(usage.effect != Effect::Reads && !usage.uses("--config"));
+        let usage = CommandSpec::of("queue shred");
+        assert!(usage.effect != CommandEffect::Reads && !usage.uses("--config"));
     }
 
     #[test]

@@ -20,12 +20,12 @@ use tidegate_settings::SettingsError;
 
 use crate::SettingsArgs;
 use crate::output::complain;
-pub(crate) use commands::Effect;
-use commands::Usage;
+pub(crate) use commands::CommandEffect;
+use commands::CommandSpec;
 
 /// A flag that was given, and has no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unused {
+pub(crate) struct UnusedFlag {
     /// As it was typed, without a value that may be a secret.
     flag: String,
     /// Why it has no effect, and what to write instead.
@@ -33,7 +33,7 @@ pub(crate) struct Unused {
 }
 
 /// What was typed.
-struct Line<'a> {
+struct TypedCommandLine<'a> {
     /// The command's words, such as `queue purge`.
     command: String,
     /// The flags by their long names, such as `--yes`.
@@ -50,8 +50,8 @@ struct Line<'a> {
 /// If the command changes something and has a flag that it would not use, or would delete at another gateway
 /// than its `--config` means.
 pub(crate) fn check(matches: &ArgMatches) -> Result<(), SettingsError> {
-    let line = Line::new(matches);
-    let usage = Usage::of(&line.command);
+    let line = TypedCommandLine::new(matches);
+    let usage = CommandSpec::of(&line.command);
     report(&usage.unused(&line), usage.effect)?;
 
     if usage.asks_gateway() && !line.has("--via") {
@@ -64,9 +64,9 @@ pub(crate) fn check(matches: &ArgMatches) -> Result<(), SettingsError> {
 ///
 /// # Errors
 /// The first of them, for any other command.
-pub(crate) fn report(unused: &[Unused], effect: Effect) -> Result<(), SettingsError> {
-    for Unused { flag, advice } in unused {
-        if effect != Effect::Reads {
+pub(crate) fn report(unused: &[UnusedFlag], effect: CommandEffect) -> Result<(), SettingsError> {
+    for UnusedFlag { flag, advice } in unused {
+        if effect != CommandEffect::Reads {
             let what = format!("{flag} would have no effect, so nothing was changed: {advice}");
             return Err(SettingsError::whole(what));
         }
@@ -75,7 +75,7 @@ pub(crate) fn report(unused: &[Unused], effect: Effect) -> Result<(), SettingsEr
     Ok(())
 }
 
-impl<'a> Line<'a> {
+impl<'a> TypedCommandLine<'a> {
     fn new(mut matches: &'a ArgMatches) -> Self {
         let program = crate::command();
         let mut command = &program;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tidegate_settings::SettingsError;
 
-use super::Effect;
+use super::CommandEffect;
 use crate::advice::path_word;
 use crate::output::complain;
 use crate::{SettingsArgs, lookup};
@@ -16,7 +16,7 @@ use crate::{SettingsArgs, lookup};
 ///
 /// # Errors
 /// In that case, for a command that deletes.
-pub(super) fn check(asked: &SettingsArgs, effect: Effect) -> Result<(), SettingsError> {
+pub(super) fn check(asked: &SettingsArgs, effect: CommandEffect) -> Result<(), SettingsError> {
     // Check only a regular file: a pipe can be read only once, and the command itself needs to read it.
     let Some(named) = asked.config.as_ref().filter(|file| file.is_file()) else { return Ok(()) };
     let Some((folder, running)) = in_default_place(asked) else { return Ok(()) };
@@ -29,7 +29,7 @@ pub(super) fn check(asked: &SettingsArgs, effect: Effect) -> Result<(), Settings
     let folder = path_word(&folder, "DIR");
     let finding =
         format!("--config {named} names no data folder, and the gateway in {folder} runs on {running}");
-    if effect == Effect::Deletes {
+    if effect == CommandEffect::Deletes {
         return Err(SettingsError::whole(format!(
             "{finding}, so nothing was changed. Add --data-dir with the folder of the gateway that you mean"
         )));

@@ -7,7 +7,7 @@ use tidegate_model::text::name;
 use tidegate_settings::Settings;
 use tidegate_store::StoreOptions;
 
-use super::Unused;
+use super::UnusedFlag;
 use crate::SettingsArgs;
 use crate::process::installed::real_store;
 
@@ -33,7 +33,7 @@ pub(crate) fn unused_at_gateway(
     asked: &SettingsArgs,
     started: Option<&SettingsArgs>,
     own_keys: &[&str],
-) -> Vec<Unused> {
+) -> Vec<UnusedFlag> {
     let repeated = started.map(overrides).unwrap_or_default();
     let is_used = |flag: Override<'_>| match flag.key() {
         Some("admin.socket") => true,
@@ -44,7 +44,7 @@ pub(crate) fn unused_at_gateway(
 }
 
 /// The overrides of `asked` that make no difference to a command that opens the store itself.
-pub(crate) fn unused_at_store(asked: &SettingsArgs) -> Vec<Unused> {
+pub(crate) fn unused_at_store(asked: &SettingsArgs) -> Vec<UnusedFlag> {
     let is_of_store = |key: &str| STORE_KEYS.iter().any(|start| key.starts_with(start));
     let opened = |settings: &Settings| {
         let options = StoreOptions::new(settings.store_path.clone(), &settings.limits);
@@ -54,11 +54,12 @@ pub(crate) fn unused_at_store(asked: &SettingsArgs) -> Vec<Unused> {
 }
 
 /// A `--set store.data_dir` that `--data-dir` overrules with another store.
-pub(crate) fn overruled_store(asked: &SettingsArgs) -> Option<Unused> {
+pub(crate) fn overruled_store(asked: &SettingsArgs) -> Option<UnusedFlag> {
     let flag = overrides(asked).into_iter().find(|flag| flag.key() == Some("store.data_dir"))?;
     let store = |args: &SettingsArgs| args.load().ok().map(|loaded| real_store(&loaded.settings));
     let without_folder = SettingsArgs { data_dir: None, ..asked.clone() };
-    (store(&without_folder) != store(asked)).then(|| Unused { flag: flag.shown(), advice: FOR_OTHER_STORE })
+    (store(&without_folder) != store(asked))
+        .then(|| UnusedFlag { flag: flag.shown(), advice: FOR_OTHER_STORE })
 }
 
 /// The overrides that are not known to be used, and without which the configuration still loads and gives
@@ -68,7 +69,7 @@ fn unused<T: PartialEq>(
     is_used: impl Fn(Override<'_>) -> bool,
     outcome: impl Fn(&Settings) -> T,
     advice: &'static str,
-) -> Vec<Unused> {
+) -> Vec<UnusedFlag> {
     let mut flags = overrides(asked);
     flags.retain(|flag| !is_used(*flag));
     if flags.is_empty() {
@@ -83,7 +84,7 @@ fn unused<T: PartialEq>(
     if outcome_without(&flags) != with_all {
         flags.retain(|flag| outcome_without(&[*flag]) == with_all);
     }
-    flags.into_iter().map(|flag| Unused { flag: flag.shown(), advice }).collect()
+    flags.into_iter().map(|flag| UnusedFlag { flag: flag.shown(), advice }).collect()
 }
 
 fn overrides(args: &SettingsArgs) -> Vec<Override<'_>> {

@@ -7,10 +7,10 @@ use tidegate_model::text::counted;
 use tidegate_model::text::units::Size;
 
 use super::listener::ListenerError;
-use super::report::{LineOutcome, Report};
-use super::source::{Line, Section, Source};
+use super::report::{ImportReport, LineOutcome};
+use super::source::{ConfSection, OptionLine, ParsedConf};
 use super::toml::Table;
-use super::{Draft, Paths, Target, listener, passwords, value};
+use super::{ConfigDraft, ImportTarget, PathResolver, listener, passwords, value};
 
 /// The name of the password file that is written beside the configuration.
 const PASSWORDS_NAME: &str = "passwords";
@@ -38,7 +38,7 @@ const NO_USERS: &str = "# There are no users yet: tidegate passwd FILE USER\n";
 
 /// The login settings of all listeners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Policy {
+pub struct LoginPolicy {
     listeners: Vec<ListenerPolicy>,
     /// Whether anonymous clients are admitted at the default listener, which is used if the mosquitto.conf
     /// configures none.
@@ -61,7 +61,7 @@ struct ListenerPolicy {
     conflict: Option<String>,
 }
 
-impl Policy {
+impl LoginPolicy {
     /// Sets the login keys in the `table` of the listener at `index`, whose TLS keys must be set already.
     /// `is_remote`: other machines can reach it. `by_certificate`: user names come from client certificates.
     ///
@@ -112,9 +112,9 @@ impl Policy {
     pub(crate) fn write_for_loopback(
         &self,
         is_fallback: bool,
-        paths: &Paths<'_>,
-        draft: &mut Draft,
-        report: &mut Report,
+        paths: &PathResolver<'_>,
+        draft: &mut ConfigDraft,
+        report: &mut ImportReport,
     ) {
         let anonymous = self.default_anonymous && !is_fallback;
         let mut table = Table::element("listener");
@@ -131,26 +131,36 @@ impl Policy {
         // Add the empty file to the output. Without an output folder, the user must create it before the start.
         let _unwritten = draft.secret(name, NO_USERS);
         draft.access.set("password_file", name, "");
-        if draft.target == Target::Memory {
+        if draft.target == ImportTarget::Memory {
             let text = "no client could connect: add one, or allow_anonymous true";
-            return report.whole(&paths.main_name(), "password_file (not given)", LineOutcome::Dropped, text);
+            return report.record_for_file(
+                &paths.main_name(),
+                "password_file (not given)",
+                LineOutcome::Dropped,
+                text,
+            );
         }
         let text = format!(
             "nobody may connect to mqtt://127.0.0.1:1883 before there are users: tidegate passwd {name} USER"
         );
-        report.whole(&paths.main_name(), "password_file (not given)", LineOutcome::Differs, text);
+        report.record_for_file(&paths.main_name(), "password_file (not given)", LineOutcome::Differs, text);
     }
 }
 
 /// Writes the login keys of `[access]`, and returns the login settings of each listener.
-pub fn access(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &mut Report) -> Policy {
-    let mut access = Access { source, paths, draft, report };
+pub fn access(
+    source: &ParsedConf,
+    paths: &PathResolver<'_>,
+    draft: &mut ConfigDraft,
+    report: &mut ImportReport,
+) -> LoginPolicy {
+    let mut access = AccessConverter { source, paths, draft, report };
     access.plugins();
     access.report_id_prefixes();
     let anonymous = access.anonymous();
     let given = source.security.get("allow_anonymous");
     let default_anonymous = given.is_none_or(|line| value::boolean(&line.value) == Ok(true));
-    let mut policy = Policy { default_anonymous, ..Policy::default() };
+    let mut policy = LoginPolicy { default_anonymous, ..LoginPolicy::default() };
     let passwords = access.common_password_file();
     for (section, anonymous) in access.scopes().into_iter().zip(anonymous) {
         let own = section.get("password_file");
@@ -164,29 +174,29 @@ pub fn access(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &mu
         policy.listeners.push(ListenerPolicy { anonymous, by_password: own.is_some(), conflict });
     }
     access.passwords(passwords);
-    policy.tolerates_closed = draft.target == Target::Memory;
+    policy.tolerates_closed = draft.target == ImportTarget::Memory;
     policy.has_passwords = draft.access.value("password_file").is_some();
     draft.access.set("sessions", "of-anyone", "as in Mosquitto, the client ID alone selects a session");
     policy
 }
 
-struct Access<'a, 'r> {
-    source: &'a Source,
-    paths: &'r Paths<'r>,
-    draft: &'r mut Draft,
-    report: &'r mut Report,
+struct AccessConverter<'a, 'r> {
+    source: &'a ParsedConf,
+    paths: &'r PathResolver<'r>,
+    draft: &'r mut ConfigDraft,
+    report: &'r mut ImportReport,
 }
 
-impl<'a> Access<'a, '_> {
+impl<'a> AccessConverter<'a, '_> {
     /// For each listener, the section that holds its settings about access.
-    fn scopes(&self) -> Vec<&'a Section> {
+    fn scopes(&self) -> Vec<&'a ConfSection> {
         self.source.listeners.iter().map(|listener| self.source.access_of(listener)).collect()
     }
 
     /// Reports that Mosquitto's plugins are not loaded. A plugin outside [`PASSIVE_PLUGINS`] may restrict
     /// logins or topics, as Dynamic Security does, so its line keeps the gateway from starting.
     fn plugins(&mut self) {
-        let lines = self.source.access_sections().flat_map(Section::lines);
+        let lines = self.source.access_sections().flat_map(ConfSection::lines);
         for line in lines.filter(|line| matches!(line.name, "plugin" | "global_plugin" | "plugin_use")) {
             let file = line.value.rsplit(['/', '\\']).next().unwrap_or_default();
             match PASSIVE_PLUGINS.contains(&file.trim_end_matches(".so")) {
@@ -202,7 +212,7 @@ impl<'a> Access<'a, '_> {
 
     /// Reports the `auto_id_prefix` options. tidegate's prefix for assigned client IDs is fixed.
     fn report_id_prefixes(&mut self) {
-        let lines = self.source.access_sections().flat_map(Section::lines);
+        let lines = self.source.access_sections().flat_map(ConfSection::lines);
         for line in lines.filter(|line| line.name.ends_with("auto_id_prefix")) {
             let what = "assigned client IDs begin with auto-";
             match line.value == "auto-" {
@@ -258,7 +268,7 @@ impl<'a> Access<'a, '_> {
         }
         if !is_given && !is_local_only {
             let text = "false, as in Mosquitto 2; before 2.0 the default was true";
-            self.report.whole(
+            self.report.record_for_file(
                 &self.paths.main_name(),
                 "allow_anonymous (not given)",
                 LineOutcome::Carried,
@@ -269,7 +279,7 @@ impl<'a> Access<'a, '_> {
     }
 
     /// The first `password_file` line that a listener uses. tidegate applies that file to all listeners.
-    fn common_password_file(&self) -> Option<&'a Line> {
+    fn common_password_file(&self) -> Option<&'a OptionLine> {
         if self.source.listeners.is_empty() {
             return self.source.security.get("password_file");
         }
@@ -277,7 +287,7 @@ impl<'a> Access<'a, '_> {
     }
 
     /// Imports the password file that the line `chosen` names, and sets `access.password_file`.
-    fn passwords(&mut self, chosen: Option<&Line>) {
+    fn passwords(&mut self, chosen: Option<&OptionLine>) {
         // Give every `password_file` line an outcome in the report, also one that is not used.
         for line in self.source.access_sections().filter_map(|section| section.get("password_file")) {
             match chosen.is_some_and(|chosen| chosen.value == line.value) {
@@ -302,7 +312,7 @@ impl<'a> Access<'a, '_> {
         }
         let file = match self.draft.target {
             // Use the original file in place if it has no invalid lines: tidegate reads Mosquitto's format.
-            Target::Text | Target::Memory if converted.is_whole => Some(name),
+            ImportTarget::Text | ImportTarget::Memory if converted.is_whole => Some(name),
             _ => self.draft.converted(PASSWORDS_NAME, &name, &converted.lines),
         };
         let Some(file) = file else {

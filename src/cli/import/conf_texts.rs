@@ -12,44 +12,44 @@ use std::sync::{Mutex, MutexGuard};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use tidegate_files::rights::remedy;
-use tidegate_settings::last_good::{AccessTexts, FileText, Texts, file_text, files_in, text_of};
+use tidegate_settings::last_good::{AccessTexts, ConfigTexts, FileText, file_text, files_in, text_of};
 
-use super::Files;
-use super::command::Disk;
+use super::FileSource;
+use super::command::DiskFiles;
 use super::error::ReadError;
 
 /// The text of each configuration file, by its path. An included folder has an empty text.
 #[derive(Default)]
-pub(crate) struct ConfTexts(Mutex<BTreeMap<PathBuf, String>>);
+pub(crate) struct ConfTextCache(Mutex<BTreeMap<PathBuf, String>>);
 
-/// The files of this machine for one load, with [`ConfTexts`] in place of those that this user may not read.
-pub(super) struct Reader<'a> {
-    texts: &'a ConfTexts,
+/// The files of this machine for one load, with [`ConfTextCache`] in place of those that this user may not read.
+pub(super) struct CachingFileReader<'a> {
+    texts: &'a ConfTextCache,
     /// The last good texts that are read in place of their files.
-    stand_ins: &'a Texts,
-    closed: RefCell<Vec<PathBuf>>,
+    stand_ins: &'a ConfigTexts,
+    unreadable: RefCell<Vec<PathBuf>>,
     /// The files of the configuration that were read.
     config: RefCell<Vec<FileText>>,
     /// The password and ACL files that were read.
     access: RefCell<AccessTexts>,
 }
 
-impl ConfTexts {
+impl ConfTextCache {
     pub(crate) fn has(&self, file: &Path) -> bool {
         self.lock().contains_key(file)
     }
 
     /// A warning for each of the files and folders that this process may no longer read.
-    pub(crate) fn closed_warnings(&self) -> Vec<String> {
-        let is_closed = |path: &&PathBuf| access(*path, Access::READ_OK) == Err(Errno::ACCESS);
-        self.lock().keys().filter(is_closed).map(|path| closed_warning(path)).collect()
+    pub(crate) fn unreadable_warnings(&self) -> Vec<String> {
+        let is_unreadable = |path: &&PathBuf| access(*path, Access::READ_OK) == Err(Errno::ACCESS);
+        self.lock().keys().filter(is_unreadable).map(|path| unreadable_warning(path)).collect()
     }
 
-    pub(super) fn reader<'a>(&'a self, stand_ins: &'a Texts) -> Reader<'a> {
-        Reader {
+    pub(super) fn reader<'a>(&'a self, stand_ins: &'a ConfigTexts) -> CachingFileReader<'a> {
+        CachingFileReader {
             texts: self,
             stand_ins,
-            closed: RefCell::default(),
+            unreadable: RefCell::default(),
             config: RefCell::default(),
             access: RefCell::default(),
         }
@@ -60,10 +60,10 @@ impl ConfTexts {
     }
 }
 
-impl Reader<'_> {
+impl CachingFileReader<'_> {
     /// A warning for each file or folder that could not be read again.
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.closed.borrow().iter().map(|path| closed_warning(path)).collect()
+        self.unreadable.borrow().iter().map(|path| unreadable_warning(path)).collect()
     }
 
     /// The texts that were read: of the configuration, and of the password and ACL files.
@@ -73,13 +73,13 @@ impl Reader<'_> {
 
     /// The text of a file of the configuration, or else its former text if reading it is denied.
     fn read_or_recall(&self, path: &Path) -> Result<String, ReadError> {
-        match Disk.read(path) {
+        match DiskFiles.read(path) {
             Ok(text) => {
                 self.texts.lock().insert(path.to_owned(), text.clone());
                 Ok(text)
             }
             Err(ReadError::Denied) => {
-                self.closed.borrow_mut().push(path.to_owned());
+                self.unreadable.borrow_mut().push(path.to_owned());
                 self.texts.lock().get(path).cloned().ok_or(ReadError::Denied)
             }
             Err(error) => Err(error),
@@ -102,30 +102,30 @@ fn recorded(
     Ok(text)
 }
 
-fn closed_warning(path: &Path) -> String {
+fn unreadable_warning(path: &Path) -> String {
     let remedy = remedy(path, false);
     format!("{} cannot be read again at a reload, so changes in it need a restart: {remedy}", path.display())
 }
 
-impl Files for Reader<'_> {
+impl FileSource for CachingFileReader<'_> {
     fn read_conf(&self, path: &Path) -> Result<String, ReadError> {
         recorded(path, &self.stand_ins.config, &mut self.config.borrow_mut(), || self.read_or_recall(path))
     }
 
     fn read_passwords(&self, path: &Path) -> Result<String, ReadError> {
         let record = &mut self.access.borrow_mut().passwords;
-        recorded(path, &self.stand_ins.access.passwords, record, || Disk.read(path))
+        recorded(path, &self.stand_ins.access.passwords, record, || DiskFiles.read(path))
     }
 
     fn read_acl(&self, path: &Path) -> Result<String, ReadError> {
-        recorded(path, &self.stand_ins.access.acl, &mut self.access.borrow_mut().acl, || Disk.read(path))
+        recorded(path, &self.stand_ins.access.acl, &mut self.access.borrow_mut().acl, || DiskFiles.read(path))
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<PathBuf>, ReadError> {
         if !self.stand_ins.config.is_empty() {
             return Ok(files_in(&self.stand_ins.config, folder));
         }
-        match Disk.list(folder) {
+        match DiskFiles.list(folder) {
             Ok(files) => {
                 let mut texts = self.texts.lock();
                 texts.retain(|known, _| known.parent() != Some(folder) || files.contains(known));
@@ -133,7 +133,7 @@ impl Files for Reader<'_> {
                 Ok(files)
             }
             Err(ReadError::Denied) if self.texts.has(folder) => {
-                self.closed.borrow_mut().push(folder.to_owned());
+                self.unreadable.borrow_mut().push(folder.to_owned());
                 Ok(self.texts.lock().keys().filter(|file| file.parent() == Some(folder)).cloned().collect())
             }
             Err(error) => Err(error),
@@ -141,22 +141,22 @@ impl Files for Reader<'_> {
     }
 
     fn read(&self, path: &Path) -> Result<String, ReadError> {
-        Disk.read(path)
+        DiskFiles.read(path)
     }
 
     fn may_exist(&self, path: &Path) -> bool {
-        Disk.may_exist(path)
+        DiskFiles.may_exist(path)
     }
 
     fn absolute(&self, path: &Path) -> PathBuf {
-        Disk.absolute(path)
+        DiskFiles.absolute(path)
     }
 
     fn umask(&self) -> Option<u32> {
-        Disk.umask()
+        DiskFiles.umask()
     }
 
     fn hostname(&self) -> Option<String> {
-        Disk.hostname()
+        DiskFiles.hostname()
     }
 }

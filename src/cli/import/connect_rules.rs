@@ -1,16 +1,16 @@
 //! The options that restrict a client's CONNECT: its version of MQTT, and its client ID.
 
-use super::Draft;
-use super::listener::{Listener, ListenerError};
-use super::report::Report;
-use super::source::{Section, Source};
+use super::ConfigDraft;
+use super::listener::{ListenerConverter, ListenerError};
+use super::report::ImportReport;
+use super::source::{ConfSection, ParsedConf};
 use super::value;
 
 const ALLOW_EMPTY_ID: &str = "allow_zero_length_clientid";
 /// The protocol levels of MQTT 3.1, 3.1.1 and 5.0.
 const MQTT_LEVELS: [i64; 3] = [3, 4, 5];
 
-impl Listener<'_> {
+impl ListenerConverter<'_> {
     /// Converts `accept_protocol_versions` and `use_username_as_clientid`.
     pub(super) fn connect_rules(&mut self) -> Result<(), ListenerError> {
         match self.flag("use_username_as_clientid")? {
@@ -40,7 +40,7 @@ impl Listener<'_> {
 }
 
 /// Reports each `allow_zero_length_clientid`. It must precede the listeners, which an invalid value leaves out.
-pub fn report_empty_ids(source: &Source, report: &mut Report) {
+pub fn report_empty_ids(source: &ParsedConf, report: &mut ImportReport) {
     for line in source.access_sections().filter_map(|section| section.get(ALLOW_EMPTY_ID)) {
         match value::boolean(&line.value) {
             Ok(true) => report.same(line.id, "a client without a client ID is assigned one"),
@@ -52,7 +52,12 @@ pub fn report_empty_ids(source: &Source, report: &mut Report) {
 
 /// Sets `require_client_id` on the listeners that reject an empty client ID. `listeners` has the source section
 /// of each of `draft.listeners`; the default listener has none, and follows the common options.
-pub fn require_client_ids(source: &Source, listeners: &[&Section], draft: &mut Draft, report: &Report) {
+pub fn require_client_ids(
+    source: &ParsedConf,
+    listeners: &[&ConfSection],
+    draft: &mut ConfigDraft,
+    report: &ImportReport,
+) {
     for (index, table) in draft.listeners.iter_mut().enumerate() {
         let access = listeners.get(index).map_or(&source.security, |listener| source.access_of(listener));
         if let Some(line) = access.get(ALLOW_EMPTY_ID)

@@ -6,13 +6,13 @@
 use tidegate_model::QueueDef;
 use tidegate_model::glob::pattern_matches;
 use tidegate_model::limits::DEAD_LETTERS;
-use tidegate_settings::{KeySource, Loaded};
+use tidegate_settings::{KeySource, LoadedConfig};
 
-use super::{Draft, Target};
+use super::{ConfigDraft, ImportTarget};
 
 /// Adds the exemption to a configuration that is written for the user.
-pub(super) fn exempt_in_draft(draft: &mut Draft) {
-    if draft.target == Target::Memory {
+pub(super) fn exempt_in_draft(draft: &mut ConfigDraft) {
+    if draft.target == ImportTarget::Memory {
         return;
     }
     draft.queue_def.set("name", DEAD_LETTERS, "keeps what a central broker rejects");
@@ -22,7 +22,7 @@ pub(super) fn exempt_in_draft(draft: &mut Draft) {
 
 /// Applies the exemption to a loaded mosquitto.conf. A generated `[[queue_def]]` would not do here: the first
 /// match applies, so it would hide overrides with a pattern, where the user cannot see it.
-pub(super) fn exempt_in_settings(loaded: &mut Loaded) {
+pub(super) fn exempt_in_settings(loaded: &mut LoadedConfig) {
     if loaded.settings.bridges.is_empty() {
         return;
     }

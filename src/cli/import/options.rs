@@ -4,7 +4,7 @@ use super::report::LineOutcome;
 
 /// The part of Mosquitto that an option configures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum OptionScope {
     /// Applies to the whole broker.
     General,
     /// An access option. It applies to all listeners, or with `per_listener_settings` to the preceding
@@ -35,7 +35,7 @@ pub enum OptionSupport {
 pub struct MosquittoOption {
     /// The name in mosquitto.conf. A final `*` matches any suffix.
     pub name: &'static str,
-    pub scope: Scope,
+    pub scope: OptionScope,
     pub support: OptionSupport,
 }
 
@@ -70,19 +70,19 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 }
 
 const fn general(name: &'static str, support: OptionSupport) -> MosquittoOption {
-    MosquittoOption { name, scope: Scope::General, support }
+    MosquittoOption { name, scope: OptionScope::General, support }
 }
 
 const fn security(name: &'static str, support: OptionSupport) -> MosquittoOption {
-    MosquittoOption { name, scope: Scope::Security, support }
+    MosquittoOption { name, scope: OptionScope::Security, support }
 }
 
 const fn listener(name: &'static str, support: OptionSupport) -> MosquittoOption {
-    MosquittoOption { name, scope: Scope::Listener, support }
+    MosquittoOption { name, scope: OptionScope::Listener, support }
 }
 
 const fn bridge(name: &'static str, support: OptionSupport) -> MosquittoOption {
-    MosquittoOption { name, scope: Scope::Bridge, support }
+    MosquittoOption { name, scope: OptionScope::Bridge, support }
 }
 
 const SAVED: &str = "every message is on disk before it is acknowledged";

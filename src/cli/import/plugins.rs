@@ -3,8 +3,8 @@
 //! The plugins for passwords and for the ACL are rewritten into the options that they replace, so the other
 //! files see only `password_file` and `acl_file`. The lines of other plugins stay, and `access` judges them.
 
-use super::report::Report;
-use super::source::{Line, Plugin, Section, Source};
+use super::report::ImportReport;
+use super::source::{ConfSection, OptionLine, ParsedConf, PluginConfig};
 
 /// The file names of Mosquitto's password and ACL plugins, each with the equivalent mosquitto.conf option.
 /// The plugin takes its file in `plugin_opt_` plus that option's name.
@@ -13,7 +13,7 @@ const REPLACED: [(&str, &str); 2] =
 const SQLITE: &str = "mosquitto_persist_sqlite";
 
 /// Replaces the password and ACL plugins with options, and removes the SQLite plugin and the dashboard.
-pub fn rewrite(source: &mut Source, report: &mut Report) {
+pub fn rewrite(source: &mut ParsedConf, report: &mut ImportReport) {
     leave_out_dashboards(source, report);
     for plugin in source.plugins.clone() {
         let uses = uses(source, &plugin);
@@ -31,8 +31,8 @@ pub fn rewrite(source: &mut Source, report: &mut Report) {
 
 /// Removes the listeners with `protocol http_api`, which serve no devices. Removes none if no other listener
 /// opens, because the default listener would then open and admit anonymous clients.
-fn leave_out_dashboards(source: &mut Source, report: &mut Report) {
-    let is_dashboard = |listener: &Section| {
+fn leave_out_dashboards(source: &mut ParsedConf, report: &mut ImportReport) {
+    let is_dashboard = |listener: &ConfSection| {
         listener.head.is_some() && listener.get("protocol").is_some_and(|line| line.value == "http_api")
     };
     // Keep the dashboards if no other listener opens: the default one would, and admit anonymous clients.
@@ -50,8 +50,8 @@ fn leave_out_dashboards(source: &mut Source, report: &mut Report) {
 }
 
 /// The lines that put the plugin into use, each with the index of its listener. `None`: all listeners.
-fn uses(source: &Source, plugin: &Plugin) -> Vec<(Option<usize>, Line)> {
-    let is_use = |line: &&Line| match plugin.name() {
+fn uses(source: &ParsedConf, plugin: &PluginConfig) -> Vec<(Option<usize>, OptionLine)> {
+    let is_use = |line: &&OptionLine| match plugin.name() {
         Some(name) => line.name == "plugin_use" && line.value == name,
         None => line.id == plugin.head.id,
     };
@@ -67,16 +67,16 @@ fn uses(source: &Source, plugin: &Plugin) -> Vec<(Option<usize>, Line)> {
 /// the lines that enable the plugin, each with its listener's index, or `None` for all listeners. A line that
 /// cannot be replaced keeps the gateway from starting.
 fn replace(
-    source: &mut Source,
-    plugin: &Plugin,
+    source: &mut ParsedConf,
+    plugin: &PluginConfig,
     option: &'static str,
-    uses: &[(Option<usize>, Line)],
-    report: &mut Report,
+    uses: &[(Option<usize>, OptionLine)],
+    report: &mut ImportReport,
 ) {
     let Some(given) = plugin.option(option) else {
         return report.lost(plugin.head.id, format!("add plugin_opt_{option} behind it"));
     };
-    let replacement = Line { name: option, ..given.clone() };
+    let replacement = OptionLine { name: option, ..given.clone() };
     report.void(given.id, format!("it counts as {option}"));
     report.void(plugin.head.id, format!("it counts as {option}"));
     for (listener, line) in uses {
@@ -89,14 +89,15 @@ fn replace(
             // `per_listener_settings`.
             source.give_access_to_listeners(report);
         }
-        let sections: Vec<&mut Section> = match listener {
+        let sections: Vec<&mut ConfSection> = match listener {
             Some(index) => vec![&mut source.listeners[*index]],
             None if source.per_listener && !source.listeners.is_empty() => {
                 source.listeners.iter_mut().collect()
             }
             None => vec![&mut source.security],
         };
-        let has_another = |section: &Section| section.get(option).is_some_and(|own| own.value != given.value);
+        let has_another =
+            |section: &ConfSection| section.get(option).is_some_and(|own| own.value != given.value);
         if sections.iter().any(|section| has_another(section)) {
             report.lost(line.id, format!("its listener has another {option} already; merge the two files"));
             continue;

@@ -3,9 +3,9 @@
 
 use std::path::PathBuf;
 
-use super::report::Report;
-use super::source::{Line, Source};
-use super::{Draft, Paths, Target, value};
+use super::report::ImportReport;
+use super::source::{OptionLine, ParsedConf};
+use super::{ConfigDraft, ImportTarget, PathResolver, value};
 
 const STANDARD_ERROR: &str = "logs go to standard error";
 /// Paths of standard output and standard error, which containers often give in `log_dest file`.
@@ -13,7 +13,7 @@ const STANDARD_STREAMS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/proc/self/f
 
 /// The process settings of a mosquitto.conf, for a gateway that runs directly from that file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Process {
+pub struct ProcessOptions {
     pub user: Option<String>,
     pub pid_file: Option<PathBuf>,
     pub log_file: Option<PathBuf>,
@@ -29,8 +29,13 @@ pub struct Process {
 
 /// Imports `user`, `pid_file` and `log_dest`. The user and the files apply only to a gateway that runs
 /// directly from the mosquitto.conf. Otherwise they are left to the service manager.
-pub fn process(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &mut Report) {
-    let runs_from_conf = draft.target == Target::Memory;
+pub fn process(
+    source: &ParsedConf,
+    paths: &PathResolver<'_>,
+    draft: &mut ConfigDraft,
+    report: &mut ImportReport,
+) {
+    let runs_from_conf = draft.target == ImportTarget::Memory;
     if let Some(line) = source.general.get("user") {
         match line.value.split_whitespace().next() {
             _ if !runs_from_conf => report
@@ -55,8 +60,13 @@ pub fn process(source: &Source, paths: &Paths<'_>, draft: &mut Draft, report: &m
 }
 
 /// Imports one `log_dest` line. tidegate logs to standard error, and to a file only when it runs directly
-/// from the mosquitto.conf ([`Target::Memory`]).
-fn log_destination(line: &Line, paths: &Paths<'_>, draft: &mut Draft, report: &mut Report) {
+/// from the mosquitto.conf ([`ImportTarget::Memory`]).
+fn log_destination(
+    line: &OptionLine,
+    paths: &PathResolver<'_>,
+    draft: &mut ConfigDraft,
+    report: &mut ImportReport,
+) {
     let (kind, rest) = line.value.split_once([' ', '\t']).unwrap_or((&line.value, ""));
     match kind {
         "stderr" | "stdout" => report.same(line.id, STANDARD_ERROR),
@@ -69,7 +79,7 @@ fn log_destination(line: &Line, paths: &Paths<'_>, draft: &mut Draft, report: &m
             format!("{STANDARD_ERROR}; systemd takes them to the journal and from there to syslog"),
         ),
         "file" if STANDARD_STREAMS.contains(&rest.trim()) => report.same(line.id, STANDARD_ERROR),
-        "file" if draft.target != Target::Memory => report.differs(
+        "file" if draft.target != ImportTarget::Memory => report.differs(
             line.id,
             format!(
                 "{STANDARD_ERROR}: the journal has them under systemd; otherwise run tidegate with 2>>FILE"
@@ -83,7 +93,12 @@ fn log_destination(line: &Line, paths: &Paths<'_>, draft: &mut Draft, report: &m
     }
 }
 
-fn file(text: &str, line: &Line, paths: &Paths<'_>, report: &mut Report) -> Option<PathBuf> {
+fn file(
+    text: &str,
+    line: &OptionLine,
+    paths: &PathResolver<'_>,
+    report: &mut ImportReport,
+) -> Option<PathBuf> {
     let name = value::string(text).map_err(|what| report.dropped(line.id, what)).ok()?;
     report.carried(line.id, "the gateway writes this file");
     Some(paths.resolve(name, line, report))

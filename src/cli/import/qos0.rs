@@ -5,10 +5,10 @@ use tidegate_bridge::advice::QOS0_EXCEPTIONS;
 use tidegate_bridge::config::Rule;
 use tidegate_model::Qos;
 
-use super::report::Report;
-use super::source::{Line, Source};
+use super::report::ImportReport;
+use super::source::{OptionLine, ParsedConf};
 use super::toml::Table;
-use super::{Target, value};
+use super::{ImportTarget, value};
 
 /// Mosquitto's option that queues QoS 0 messages for an offline recipient.
 const QUEUE: &str = "queue_qos0_messages";
@@ -18,17 +18,17 @@ const UPGRADE: &str = "upgrade_outgoing_qos";
 
 /// The lines that set `queue_qos0_messages` and `upgrade_outgoing_qos` to true.
 #[derive(Clone, Copy, Debug)]
-pub struct Qos0<'a> {
-    queue: Option<&'a Line>,
-    upgrade: Option<&'a Line>,
+pub struct Qos0Options<'a> {
+    queue: Option<&'a OptionLine>,
+    upgrade: Option<&'a OptionLine>,
     /// Whether every `out` rule gets `keep_qos0` whatever the mosquitto.conf says, as for `tidegate init`.
     is_always: bool,
 }
 
-impl<'a> Qos0<'a> {
+impl<'a> Qos0Options<'a> {
     /// Reads `queue_qos0_messages` and `upgrade_outgoing_qos`, and reports the lines that are false or
     /// invalid.
-    pub fn read(source: &'a Source, target: Target, report: &mut Report) -> Self {
+    pub fn read(source: &'a ParsedConf, target: ImportTarget, report: &mut ImportReport) -> Self {
         let mut switched_on = |name: &str| {
             let line = source.general.get(name)?;
             match value::boolean(&line.value) {
@@ -38,7 +38,11 @@ impl<'a> Qos0<'a> {
             }
             None
         };
-        Self { queue: switched_on(QUEUE), upgrade: switched_on(UPGRADE), is_always: target == Target::Init }
+        Self {
+            queue: switched_on(QUEUE),
+            upgrade: switched_on(UPGRADE),
+            is_always: target == ImportTarget::Init,
+        }
     }
 
     /// Gives an `out` rule `keep_qos0` and at least QoS 1, if its QoS 0 messages must survive an outage.
@@ -51,7 +55,7 @@ impl<'a> Qos0<'a> {
 
     /// Reports that `queue_qos0_messages` and `upgrade_outgoing_qos`, if true, apply only to bridges. Advises
     /// the user if a rule of `bridges` drops QoS 0 messages in an outage.
-    pub fn report(self, bridges: &[Table], report: &mut Report) {
+    pub fn report(self, bridges: &[Table], report: &mut ImportReport) {
         let rules = bridges.iter().filter(|table| table.is_element_of("bridge.out"));
         let keep: Vec<bool> = rules.map(|rule| rule.value("keep_qos0").is_some()).collect();
         if keep.contains(&false) {

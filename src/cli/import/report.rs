@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
-use super::source::Line;
-use super::toml::Comment;
+use super::source::OptionLine;
+use super::toml::KeyComment;
 
 /// The suffix of an option's name in the report, if the mosquitto.conf omits the option and its default
 /// applies.
@@ -42,7 +42,7 @@ impl LineOutcome {
 /// How a gateway that runs directly from a mosquitto.conf warns of a line that [behaves
 /// differently](LineOutcome::Differs) than in Mosquitto.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Notice {
+pub enum WarningStyle {
     /// The difference from Mosquitto is not logged.
     Silent,
     /// The line is only named, in one warning for all lines that have no effect.
@@ -71,7 +71,7 @@ impl fmt::Display for SourceLine {
 
 /// An entry of the import report: whether and how one line of Mosquitto's files was imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct LineFinding {
     pub place: SourceLine,
     /// The option, without its value: that may be a secret.
     pub option: String,
@@ -82,10 +82,10 @@ pub struct Finding {
     /// Whether the line is left out only because its whole listener or bridge is, for a reason given at
     /// another line.
     is_implied: bool,
-    notice: Notice,
+    warning_style: WarningStyle,
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for LineFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let words = self.outcome.map_or("nothing is known", LineOutcome::words);
         write!(f, "{}: {}: {words}", self.place, self.option)?;
@@ -93,44 +93,44 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The index of a line's finding in the [`Report`].
+/// The index of a line's finding in the [`ImportReport`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LineId(usize);
 
 /// The import report, which tells for each line of Mosquitto's files whether and how it was imported.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
-    findings: Vec<Finding>,
+pub struct ImportReport {
+    findings: Vec<LineFinding>,
     /// What the user should do although nothing has failed.
     advice: Vec<String>,
 }
 
-impl Report {
+impl ImportReport {
     /// Adds an entry for a configuration line to the report. The returned ID serves to set its outcome later.
     pub fn line(&mut self, place: SourceLine, option: &str) -> LineId {
         let option = option.to_owned();
         let text = String::new();
-        self.findings.push(Finding {
+        self.findings.push(LineFinding {
             place,
             option,
             outcome: None,
             text,
             is_implied: false,
-            notice: Notice::Silent,
+            warning_style: WarningStyle::Silent,
         });
         LineId(self.findings.len() - 1)
     }
 
     /// Adds a finding about a file as a whole.
-    pub fn whole(&mut self, file: &str, option: &str, outcome: LineOutcome, text: impl ToString) {
+    pub fn record_for_file(&mut self, file: &str, option: &str, outcome: LineOutcome, text: impl ToString) {
         let place = SourceLine { file: file.to_owned(), line: 0 };
         let id = self.line(place, option);
-        self.say(id, outcome, text);
+        self.record(id, outcome, text);
     }
 
     /// Records how a line was imported. Keeps the worse of the previous and the new outcome, and appends
     /// `text` to the explanation unless it is already there.
-    pub fn say(&mut self, line: LineId, outcome: LineOutcome, text: impl ToString) {
+    pub fn record(&mut self, line: LineId, outcome: LineOutcome, text: impl ToString) {
         let finding = &mut self.findings[line.0];
         finding.outcome = finding.outcome.max(Some(outcome));
         let text = text.to_string();
@@ -145,30 +145,30 @@ impl Report {
 
     /// Reports that the line was converted to a tidegate setting with the same effect.
     pub fn carried(&mut self, line: LineId, text: impl ToString) {
-        self.say(line, LineOutcome::Carried, text);
+        self.record(line, LineOutcome::Carried, text);
     }
 
     /// Reports that the line needs no setting: tidegate behaves that way already, or the line has no effect.
     pub fn same(&mut self, line: LineId, text: impl ToString) {
-        self.say(line, LineOutcome::Same, text);
+        self.record(line, LineOutcome::Same, text);
     }
 
     /// Reports that the line was carried over with a harmless difference.
     pub fn differs(&mut self, line: LineId, text: impl ToString) {
-        self.say(line, LineOutcome::Differs, text);
+        self.record(line, LineOutcome::Differs, text);
     }
 
     /// Reports that the line has no effect in tidegate, which breaks no client and no bridge.
     pub fn ignored(&mut self, line: LineId, text: impl ToString) {
         self.differs(line, text);
         let finding = &mut self.findings[line.0];
-        finding.notice = finding.notice.max(Notice::Listed);
+        finding.warning_style = finding.warning_style.max(WarningStyle::Listed);
     }
 
     /// Reports a difference that a gateway also logs as a warning when it runs from the mosquitto.conf.
     pub fn warns(&mut self, line: LineId, text: impl ToString) {
         self.differs(line, text);
-        self.findings[line.0].notice = Notice::Explained;
+        self.findings[line.0].warning_style = WarningStyle::Explained;
     }
 
     /// Reports that tidegate differs from Mosquitto's default for `option`, which `file` does not set. A
@@ -180,13 +180,13 @@ impl Report {
 
     /// Reports that the line is not carried over, so that behaviour changes.
     pub fn dropped(&mut self, line: LineId, text: impl ToString) {
-        self.say(line, LineOutcome::Dropped, text);
+        self.record(line, LineOutcome::Dropped, text);
     }
 
     /// Reports that the line cannot be imported, so that a listener, a bridge or a security restriction would
     /// be missing. The gateway does not start from such a mosquitto.conf.
     pub fn lost(&mut self, line: LineId, text: impl ToString) {
-        self.say(line, LineOutcome::Lost, text);
+        self.record(line, LineOutcome::Lost, text);
     }
 
     /// Reports that the line is not imported because its whole listener or bridge is not. The line's earlier
@@ -231,12 +231,12 @@ impl Report {
     }
 
     /// The comment for a generated TOML key that names `line` of the mosquitto.conf as its source.
-    pub(crate) fn origin(&self, line: &Line) -> Comment {
-        Comment::Source(self.place(line.id).clone(), line.name)
+    pub(crate) fn origin(&self, line: &OptionLine) -> KeyComment {
+        KeyComment::Source(self.place(line.id).clone(), line.name)
     }
 
     /// Whether the report already says how the line was imported.
-    pub fn is_settled(&self, line: LineId) -> bool {
+    pub fn has_outcome(&self, line: LineId) -> bool {
         self.findings[line.0].outcome.is_some()
     }
 
@@ -244,7 +244,7 @@ impl Report {
         &self.findings[line.0].place
     }
 
-    pub fn findings(&self) -> &[Finding] {
+    pub fn findings(&self) -> &[LineFinding] {
         &self.findings
     }
 
@@ -255,8 +255,8 @@ impl Report {
 
     /// The report's entries with `outcome`, except lines that are only left out with their listener or
     /// bridge. Entries with the same option and text are merged into the first.
-    pub fn causes(&self, outcome: LineOutcome) -> impl Iterator<Item = Finding> {
-        let mut causes = Vec::<(&Finding, usize)>::new();
+    pub fn causes(&self, outcome: LineOutcome) -> impl Iterator<Item = LineFinding> {
+        let mut causes = Vec::<(&LineFinding, usize)>::new();
         let mut known = BTreeMap::new();
         for finding in self.findings.iter().filter(|it| it.outcome == Some(outcome) && !it.is_implied) {
             let at = *known.entry((&finding.option, &finding.text)).or_insert(causes.len());
@@ -267,9 +267,10 @@ impl Report {
         }
         causes.into_iter().map(|(first, more)| match more {
             0 => first.clone(),
-            _ => {
-                Finding { text: format!("{} (the same at {} lines)", first.text, more + 1), ..first.clone() }
-            }
+            _ => LineFinding {
+                text: format!("{} (the same at {} lines)", first.text, more + 1),
+                ..first.clone()
+            },
         })
     }
 
@@ -279,12 +280,12 @@ impl Report {
         let mut warnings: Vec<String> = self.causes(LineOutcome::Dropped).map(|it| it.to_string()).collect();
         let mut defaults = Vec::new();
         let mut ignored = Vec::new();
-        for Finding { place, option, text, notice, .. } in self.causes(LineOutcome::Differs) {
-            match (notice, option.strip_suffix(NOT_GIVEN)) {
-                (Notice::Silent, _) => {}
-                (Notice::Listed, _) => ignored.push(format!("{place}: {option}")),
-                (Notice::Explained, Some(option)) => defaults.push(format!("without {option}, {text}")),
-                (Notice::Explained, None) => warnings.push(format!("{place}: {option}: {text}")),
+        for LineFinding { place, option, text, warning_style, .. } in self.causes(LineOutcome::Differs) {
+            match (warning_style, option.strip_suffix(NOT_GIVEN)) {
+                (WarningStyle::Silent, _) => {}
+                (WarningStyle::Listed, _) => ignored.push(format!("{place}: {option}")),
+                (WarningStyle::Explained, Some(option)) => defaults.push(format!("without {option}, {text}")),
+                (WarningStyle::Explained, None) => warnings.push(format!("{place}: {option}: {text}")),
             }
         }
         if !ignored.is_empty() {
@@ -315,20 +316,21 @@ impl Report {
 
 /// Prints the import's summary: what the user must do, the differences from Mosquitto, and the number of
 /// lines with each outcome.
-impl fmt::Display for Report {
+impl fmt::Display for ImportReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let failures = self.causes(LineOutcome::Lost).chain(self.causes(LineOutcome::Dropped));
         let tasks: Vec<_> = failures.map(|it| it.to_string()).chain(self.advice.iter().cloned()).collect();
-        let note = |Finding { place, option, text, .. }: Finding| format!("{place}: {option}: {text}");
-        let notes: Vec<_> = self.causes(LineOutcome::Differs).map(note).collect();
+        let describe =
+            |LineFinding { place, option, text, .. }: LineFinding| format!("{place}: {option}: {text}");
+        let differences: Vec<_> = self.causes(LineOutcome::Differs).map(describe).collect();
         writeln!(f, "{}", if tasks.is_empty() { "To do: nothing." } else { "To do:" })?;
         for task in &tasks {
             writeln!(f, "  {task}")?;
         }
-        if !notes.is_empty() {
+        if !differences.is_empty() {
             writeln!(f, "Differences from Mosquitto:")?;
-            for note in &notes {
-                writeln!(f, "  {note}")?;
+            for difference in &differences {
+                writeln!(f, "  {difference}")?;
             }
         }
         writeln!(
@@ -349,9 +351,9 @@ mod tests {
 
     #[test]
     fn the_worst_verdict_stands_and_all_texts_are_kept_once() {
-        let mut report = Report::default();
+        let mut report = ImportReport::default();
         let line = report.line(SourceLine { file: "m.conf".into(), line: 3 }, "listener");
-        assert!(!report.is_settled(line));
+        assert!(!report.has_outcome(line));
         report.carried(line, "url");
         report.differs(line, "IPv6 is missing");
         report.carried(line, "url");

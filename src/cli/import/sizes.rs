@@ -5,13 +5,13 @@
 
 use tidegate_model::BrokerConfig;
 use tidegate_model::text::units::Size;
-use tidegate_store::EmptyStore;
+use tidegate_store::EmptyStoreSize;
 
 use super::general::signed;
-use super::report::Report;
-use super::source::{Line, Source};
-use super::toml::Comment;
-use super::{Draft, Paths, value};
+use super::report::ImportReport;
+use super::source::{OptionLine, ParsedConf};
+use super::toml::KeyComment;
+use super::{ConfigDraft, PathResolver, value};
 
 const MIB: u64 = 1 << 20;
 /// Mosquitto 2.1's default for the largest packet, in bytes. Earlier versions had no limit.
@@ -33,7 +33,7 @@ pub(crate) const WAL_BYTES_DEFAULT: u64 = wal_bytes_for(PACKET_BYTES_DEFAULT);
 /// A line that limits a size.
 #[derive(Clone, Copy)]
 struct Limit<'a> {
-    line: &'a Line,
+    line: &'a OptionLine,
     bytes: u64,
 }
 
@@ -47,11 +47,11 @@ pub(super) fn kept_by_store(wal_bytes: u64) -> Option<u64> {
 /// Sets the packet and payload limits. Warns if no line gives one, because tidegate always limits packets.
 /// `kept_bytes` is the result of [`kept_by_store`].
 pub(super) fn sizes(
-    source: &Source,
-    paths: &Paths<'_>,
+    source: &ParsedConf,
+    paths: &PathResolver<'_>,
     kept_bytes: Option<u64>,
-    draft: &mut Draft,
-    report: &mut Report,
+    draft: &mut ConfigDraft,
+    report: &mut ImportReport,
 ) {
     let mut packet = Limit::read(source, "max_packet_size", report);
     let mut payload = Limit::read(source, "message_size_limit", report);
@@ -78,8 +78,8 @@ pub(super) fn sizes(
     {
         report.same(generous.line.id, format!("{} is the limit", other.line.name));
     }
-    let packet = packet.map(|limit| limit.taken(kept_bytes, report));
-    let payload = payload.map(|limit| limit.taken(kept_bytes, report));
+    let packet = packet.map(|limit| limit.effective(kept_bytes, report));
+    let payload = payload.map(|limit| limit.effective(kept_bytes, report));
     if let Some(Limit { line, bytes }) = payload {
         report.carried(line.id, format!("limits.payload_max = {bytes}"));
         draft.limits.set("payload_max", signed(bytes), report.origin(line));
@@ -93,7 +93,7 @@ pub(super) fn sizes(
 
 impl<'a> Limit<'a> {
     /// The option `name`, if it is given. An invalid value is reported.
-    fn read(source: &'a Source, name: &str, report: &mut Report) -> Option<Self> {
+    fn read(source: &'a ParsedConf, name: &str, report: &mut ImportReport) -> Option<Self> {
         let line = source.general.get(name)?;
         let number = value::integer_in(&line.value, 0..=i64::from(u32::MAX));
         let number = number.map_err(|what| report.dropped(line.id, what)).ok()?;
@@ -105,23 +105,25 @@ impl<'a> Limit<'a> {
     }
 
     /// The limit that applies. Reports what a generous value becomes.
-    fn taken(self, kept_bytes: Option<u64>, report: &mut Report) -> Self {
+    fn effective(self, kept_bytes: Option<u64>, report: &mut ImportReport) -> Self {
         if !self.is_generous() {
             return self;
         }
-        let (bytes, note) = match kept_bytes {
+        let (bytes, reason) = match kept_bytes {
             Some(bytes) => (bytes, "which the existing store allows"),
             None => (GENEROUS_BYTES, "to keep the store small; for larger messages, give their size"),
         };
         let most = PACKET_BYTES_MOST / MIB;
-        report
-            .warns(self.line.id, format!("a value above {most} MiB is taken as {} MiB, {note}", bytes / MIB));
+        report.warns(
+            self.line.id,
+            format!("a value above {most} MiB is taken as {} MiB, {reason}", bytes / MIB),
+        );
         Self { bytes, ..self }
     }
 }
 
 /// Carries over a limit on packets, and warns of the disk space that a large one takes.
-fn limit_packets(limit: Limit<'_>, draft: &mut Draft, report: &mut Report) {
+fn limit_packets(limit: Limit<'_>, draft: &mut ConfigDraft, report: &mut ImportReport) {
     let line = limit.line;
     let bytes = limit.bytes.max(PACKET_BYTES_LEAST);
     report.carried(line.id, format!("limits.packet_max = {bytes}"));
@@ -130,7 +132,7 @@ fn limit_packets(limit: Limit<'_>, draft: &mut Draft, report: &mut Report) {
     }
     if bytes > GENEROUS_BYTES {
         let store =
-            EmptyStore { wal_bytes: wal_bytes_for(bytes), queue_bytes_max: bytes.next_multiple_of(MIB) };
+            EmptyStoreSize { wal_bytes: wal_bytes_for(bytes), queue_bytes_max: bytes.next_multiple_of(MIB) };
         let mib = store.allocated_bytes() / MIB;
         report.warns(line.id, format!("for this size an empty store takes {mib} MiB of the disk"));
     }
@@ -138,7 +140,7 @@ fn limit_packets(limit: Limit<'_>, draft: &mut Draft, report: &mut Report) {
 }
 
 /// Sets `limits.packet_max`, and enlarges the write-ahead log and the buffers that must hold such a packet.
-fn set_packet_max(bytes: u64, origin: &Comment, draft: &mut Draft) {
+fn set_packet_max(bytes: u64, origin: &KeyComment, draft: &mut ConfigDraft) {
     let limits = BrokerConfig::default();
     draft.limits.set("packet_max", signed(bytes), origin.clone());
     let ring = wal_bytes_for(bytes);

@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use tidegate_files::text;
 use tidegate_settings::nearest;
 
-use super::options::{self, OptionSupport, Scope};
-use super::report::{LineId, LineOutcome, Report, SourceLine};
-use super::{Files, ImportError, value};
+use super::options::{self, OptionScope, OptionSupport};
+use super::report::{ImportReport, LineId, LineOutcome, SourceLine};
+use super::{FileSource, ImportError, value};
 
 /// The most option lines in all files together.
 const LINES_MAX: usize = 200_000;
 
 /// A line of a mosquitto.conf that sets an option.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct OptionLine {
     /// Identifies this line's entry in the import report.
     pub id: LineId,
     /// The option's canonical name.
@@ -28,27 +28,27 @@ pub struct Line {
 
 /// The options of the broker, of a listener or of a bridge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Section {
+pub struct ConfSection {
     /// The `listener` or `connection` line that begins the section. The default listener has none.
-    pub head: Option<Line>,
-    lines: Vec<Line>,
+    pub head: Option<OptionLine>,
+    lines: Vec<OptionLine>,
     /// Whether this is a local-only default listener, which lines copied into it must not open to the
     /// network.
     is_kept_local: bool,
 }
 
-impl Section {
-    fn of(head: Line) -> Self {
+impl ConfSection {
+    fn of(head: OptionLine) -> Self {
         Self { head: Some(head), ..Self::default() }
     }
 
     /// The last line that gives the option `name`.
-    pub fn get(&self, name: &str) -> Option<&Line> {
+    pub fn get(&self, name: &str) -> Option<&OptionLine> {
         self.lines.iter().rfind(|line| line.name == name)
     }
 
     /// All lines of an option that may be repeated.
-    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Line> {
+    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a OptionLine> {
         self.lines.iter().filter(move |line| line.name == name)
     }
 
@@ -58,13 +58,13 @@ impl Section {
         self.head.is_some() || (!self.is_kept_local && self.lines.iter().any(opens))
     }
 
-    pub fn lines(&self) -> &[Line] {
+    pub fn lines(&self) -> &[OptionLine] {
         &self.lines
     }
 
     /// Copies a line from another section, unless its option is already given and cannot be repeated. The
     /// copy does not open a default listener to the network.
-    pub fn add_unless_given(&mut self, line: &Line) {
+    pub fn add_unless_given(&mut self, line: &OptionLine) {
         if REPEATED.contains(&line.name) || self.get(line.name).is_none() {
             self.is_kept_local |= !self.opens();
             self.lines.push(line.clone());
@@ -74,13 +74,13 @@ impl Section {
 
 /// A mosquitto.conf line that loads a plugin, and the plugin's options that follow it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plugin {
-    pub head: Line,
+pub struct PluginConfig {
+    pub head: OptionLine,
     /// The plugin's option lines, each with its name without the prefix `plugin_opt_`.
-    options: Vec<(String, Line)>,
+    options: Vec<(String, OptionLine)>,
 }
 
-impl Plugin {
+impl PluginConfig {
     /// The name that `plugin_load` gives the plugin, and to which `plugin_use` refers.
     pub fn name(&self) -> Option<&str> {
         let name = self.head.value.split_whitespace().next();
@@ -94,7 +94,7 @@ impl Plugin {
     }
 
     /// The last line that gives the plugin's option `name`, ignoring case.
-    pub fn option(&self, name: &str) -> Option<&Line> {
+    pub fn option(&self, name: &str) -> Option<&OptionLine> {
         let found = self.options.iter().rfind(|(given, _)| given.eq_ignore_ascii_case(name));
         found.map(|(_, line)| line)
     }
@@ -102,20 +102,20 @@ impl Plugin {
 
 /// The lines of a mosquitto.conf and its included files, grouped into sections in the order of reading.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Source {
+pub struct ParsedConf {
     /// The options for the whole broker.
-    pub general: Section,
+    pub general: ConfSection,
     /// The access options that all listeners share.
-    pub security: Section,
+    pub security: ConfSection,
     /// The listeners. With `per_listener`, each section includes its own access options.
-    pub listeners: Vec<Section>,
-    pub bridges: Vec<Section>,
+    pub listeners: Vec<ConfSection>,
+    pub bridges: Vec<ConfSection>,
     /// Whether each listener has its own access options, as with `per_listener_settings true`.
     pub per_listener: bool,
     /// The loaded plugins. Their lines are in the sections too.
-    pub plugins: Vec<Plugin>,
+    pub plugins: Vec<PluginConfig>,
     /// The plugin that keeps Mosquitto's data in SQLite.
-    pub sqlite: Option<Plugin>,
+    pub sqlite: Option<PluginConfig>,
     default_listener: Option<usize>,
 }
 
@@ -156,7 +156,7 @@ const OPENING_UNLESS: [(&str, &str); 8] = [
     ("use_username_as_clientid", "false"),
 ];
 
-fn opens(line: &Line) -> bool {
+fn opens(line: &OptionLine) -> bool {
     let value = line.value.split_whitespace().next().unwrap_or_default();
     OPENING.contains(&line.name)
         || OPENING_UNLESS.iter().any(|(name, default)| line.name == *name && value != *default)
@@ -179,18 +179,22 @@ const REPEATED: [&str; 9] = [
 ///
 /// # Errors
 /// When a file or folder cannot be read.
-pub fn read(main: &Path, files: &dyn Files, report: &mut Report) -> Result<Source, ImportError> {
-    let mut source = Source::default();
-    let mut reader = Reader { main, files, report, lines: 0, read: BTreeSet::new() };
+pub fn read(
+    main: &Path,
+    files: &dyn FileSource,
+    report: &mut ImportReport,
+) -> Result<ParsedConf, ImportError> {
+    let mut source = ParsedConf::default();
+    let mut reader = ConfParser { main, files, report, lines: 0, read: BTreeSet::new() };
     reader.file(main, &mut source, true)?;
     source.close_default(report);
     Ok(source)
 }
 
-struct Reader<'a> {
+struct ConfParser<'a> {
     main: &'a Path,
-    files: &'a dyn Files,
-    report: &'a mut Report,
+    files: &'a dyn FileSource,
+    report: &'a mut ImportReport,
     lines: usize,
     /// Files that were read; none is read twice, whatever includes it.
     read: BTreeSet<PathBuf>,
@@ -198,15 +202,15 @@ struct Reader<'a> {
 
 /// The indices of the listener and the bridge to which the next lines belong. Each file starts with none.
 #[derive(Default)]
-struct Current {
+struct CurrentSections {
     listener: Option<usize>,
     bridge: Option<usize>,
 }
 
-impl Reader<'_> {
+impl ConfParser<'_> {
     /// Reads the options of one configuration file into `source`. `is_main`: it is the mosquitto.conf itself,
     /// and not an included file.
-    fn file(&mut self, path: &Path, source: &mut Source, is_main: bool) -> Result<(), ImportError> {
+    fn file(&mut self, path: &Path, source: &mut ParsedConf, is_main: bool) -> Result<(), ImportError> {
         let name = path.display().to_string();
         self.read.insert(path.to_owned());
         let text = self
@@ -215,9 +219,9 @@ impl Reader<'_> {
             .map_err(|error| ImportError { place: name.clone(), what: error.to_string() })?;
         if text.trim().is_empty() {
             let what = "the file is empty, so the defaults apply: was it lost in a copy?";
-            self.report.whole(&name, "(nothing)", LineOutcome::Differs, what);
+            self.report.record_for_file(&name, "(nothing)", LineOutcome::Differs, what);
         }
-        let mut current = Current::default();
+        let mut current = CurrentSections::default();
         for (number, line) in (1..).zip(text.lines()) {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
@@ -240,8 +244,8 @@ impl Reader<'_> {
         &mut self,
         place: SourceLine,
         text: &str,
-        source: &mut Source,
-        current: &mut Current,
+        source: &mut ParsedConf,
+        current: &mut CurrentSections,
         is_main: bool,
     ) -> Result<(), ImportError> {
         let (option, value) = text.split_once([' ', '\t']).unwrap_or((text, ""));
@@ -254,7 +258,7 @@ impl Reader<'_> {
             self.unknown(id, option);
             return Ok(());
         };
-        let line = Line { id, name: known.name, value: value.trim().to_owned() };
+        let line = OptionLine { id, name: known.name, value: value.trim().to_owned() };
         match known.support {
             OptionSupport::Depends if line.name == "include_dir" => {
                 return self.include(&line, source, is_main);
@@ -262,15 +266,15 @@ impl Reader<'_> {
             OptionSupport::Depends => {}
             OptionSupport::Same(text) => self.report.same(id, text),
             OptionSupport::Always(LineOutcome::Differs, text) => self.report.ignored(id, text),
-            OptionSupport::Always(outcome, text) => self.report.say(id, outcome, text),
+            OptionSupport::Always(outcome, text) => self.report.record(id, outcome, text),
             OptionSupport::Bool(fixed_value, outcome, text) => match value::boolean(&line.value) {
                 Ok(given) if given == fixed_value => self.report.same(id, "tidegate does the same"),
                 Ok(_) if outcome == LineOutcome::Differs => self.report.ignored(id, text),
-                Ok(_) => self.report.say(id, outcome, text),
-                Err(what) => self.report.say(id, outcome.max(LineOutcome::Dropped), what),
+                Ok(_) => self.report.record(id, outcome, text),
+                Err(what) => self.report.record(id, outcome.max(LineOutcome::Dropped), what),
             },
         }
-        source.note_plugin(option, &line);
+        source.record_plugin(option, &line);
         self.add_to_its_section(line, known.scope, source, current);
         Ok(())
     }
@@ -288,7 +292,12 @@ impl Reader<'_> {
     }
 
     /// Reads the `.conf` files in the folder of an `include_dir` line, each at most once.
-    fn include(&mut self, line: &Line, source: &mut Source, is_main: bool) -> Result<(), ImportError> {
+    fn include(
+        &mut self,
+        line: &OptionLine,
+        source: &mut ParsedConf,
+        is_main: bool,
+    ) -> Result<(), ImportError> {
         if !is_main {
             self.report.same(line.id, "Mosquitto ignores it outside the main file");
             return Ok(());
@@ -326,7 +335,13 @@ impl Reader<'_> {
 
     /// Adds `line` to the section that Mosquitto applies it to. A `listener` or `connection` line begins a
     /// new section, which becomes the `current` one.
-    fn add_to_its_section(&mut self, line: Line, scope: Scope, source: &mut Source, current: &mut Current) {
+    fn add_to_its_section(
+        &mut self,
+        line: OptionLine,
+        scope: OptionScope,
+        source: &mut ParsedConf,
+        current: &mut CurrentSections,
+    ) {
         match (scope, line.name) {
             (_, "per_listener_settings") => {
                 match value::boolean(&line.value) {
@@ -343,11 +358,11 @@ impl Reader<'_> {
                 self.add(&mut source.general, line);
             }
             (_, "listener") => {
-                source.listeners.push(Section::of(line));
+                source.listeners.push(ConfSection::of(line));
                 current.listener = Some(source.listeners.len() - 1);
             }
             (_, "connection") => {
-                source.bridges.push(Section::of(line));
+                source.bridges.push(ConfSection::of(line));
                 current.bridge = Some(source.bridges.len() - 1);
             }
             // Apply these two options to the default listener, even after a `listener` line, as Mosquitto does.
@@ -356,13 +371,13 @@ impl Reader<'_> {
                 current.listener = Some(at);
                 self.add(&mut source.listeners[at], line);
             }
-            (Scope::General, _) => self.add(&mut source.general, line),
-            (Scope::Security, _) if !source.per_listener => self.add(&mut source.security, line),
-            (Scope::Security | Scope::Listener, _) => {
+            (OptionScope::General, _) => self.add(&mut source.general, line),
+            (OptionScope::Security, _) if !source.per_listener => self.add(&mut source.security, line),
+            (OptionScope::Security | OptionScope::Listener, _) => {
                 let at = *current.listener.get_or_insert_with(|| source.default_listener());
                 self.add(&mut source.listeners[at], line);
             }
-            (Scope::Bridge, _) => match current.bridge {
+            (OptionScope::Bridge, _) => match current.bridge {
                 Some(at) => self.add(&mut source.bridges[at], line),
                 None => self.report.lost(line.id, "move it behind a `connection` line of its file"),
             },
@@ -371,7 +386,7 @@ impl Reader<'_> {
 
     /// Appends `line` to `section`. Unless its option may be repeated, an earlier line with that option is
     /// removed and reported as overridden.
-    fn add(&mut self, section: &mut Section, line: Line) {
+    fn add(&mut self, section: &mut ConfSection, line: OptionLine) {
         if !REPEATED.contains(&line.name) && !line.name.ends_with('*') {
             let place = self.report.place(line.id).to_string();
             for at in (0..section.lines.len()).rev() {
@@ -385,14 +400,14 @@ impl Reader<'_> {
     }
 }
 
-impl Source {
+impl ParsedConf {
     /// The section with a listener's options about access.
-    pub fn access_of<'a>(&'a self, listener: &'a Section) -> &'a Section {
+    pub fn access_of<'a>(&'a self, listener: &'a ConfSection) -> &'a ConfSection {
         if self.per_listener { listener } else { &self.security }
     }
 
     /// All sections that may have options about access.
-    pub fn access_sections(&self) -> impl Iterator<Item = &Section> {
+    pub fn access_sections(&self) -> impl Iterator<Item = &ConfSection> {
         [&self.general, &self.security].into_iter().chain(&self.listeners)
     }
 
@@ -405,7 +420,7 @@ impl Source {
 
     /// Moves the shared access options into each listener's section, so that a single listener can then get
     /// its own password or ACL file.
-    pub fn give_access_to_listeners(&mut self, report: &mut Report) {
+    pub fn give_access_to_listeners(&mut self, report: &mut ImportReport) {
         self.per_listener = true;
         for line in std::mem::take(&mut self.security.lines) {
             report.same(line.id, "");
@@ -417,9 +432,9 @@ impl Source {
 
     /// Records a line that loads a plugin, or adds a plugin option to the most recently loaded plugin.
     /// `option` is the name as the file spells it.
-    fn note_plugin(&mut self, option: &str, line: &Line) {
+    fn record_plugin(&mut self, option: &str, line: &OptionLine) {
         if matches!(line.name, "plugin" | "global_plugin" | "plugin_load") {
-            self.plugins.push(Plugin { head: line.clone(), options: Vec::new() });
+            self.plugins.push(PluginConfig { head: line.clone(), options: Vec::new() });
         } else if let Some(name) = option.strip_prefix("plugin_opt_").or(option.strip_prefix("auth_opt_"))
             && let Some(plugin) = self.plugins.last_mut()
         {
@@ -429,16 +444,16 @@ impl Source {
 
     fn default_listener(&mut self) -> usize {
         *self.default_listener.get_or_insert_with(|| {
-            self.listeners.push(Section::default());
+            self.listeners.push(ConfSection::default());
             self.listeners.len() - 1
         })
     }
 
     /// Removes a default listener that Mosquitto would not open, if the file opens another listener. Such a
     /// section arises when a listener's option comes before the first `listener` line.
-    fn close_default(&mut self, report: &mut Report) {
+    fn close_default(&mut self, report: &mut ImportReport) {
         let Some(at) = self.default_listener else { return };
-        if self.listeners[at].opens() || !self.listeners.iter().any(Section::opens) {
+        if self.listeners[at].opens() || !self.listeners.iter().any(ConfSection::opens) {
             return;
         }
         for line in self.listeners.remove(at).lines {

@@ -4,8 +4,8 @@
 
 use tidegate_files::mounts::MissingDisk;
 use tidegate_model::BrokerConfig;
-use tidegate_settings::{Loaded, SettingsError};
-use tidegate_store::{EmptyStore, room_for_new};
+use tidegate_settings::{LoadedConfig, SettingsError};
+use tidegate_store::{EmptyStoreSize, room_for_new};
 
 use crate::import::sizes::{WAL_BYTES_DEFAULT, wal_bytes_for};
 
@@ -16,7 +16,7 @@ const MIB: u64 = 1 << 20;
 ///
 /// # Errors
 /// Names the line that has enlarged the store.
-pub(crate) fn refuse_oversized_store(loaded: &Loaded) -> Result<(), SettingsError> {
+pub(crate) fn reject_oversized_store(loaded: &LoadedConfig) -> Result<(), SettingsError> {
     let settings = &loaded.settings;
     let limits = &settings.limits;
     let store = empty_store(limits);
@@ -50,6 +50,6 @@ pub(crate) fn refuse_oversized_store(loaded: &Loaded) -> Result<(), SettingsErro
     Err(loaded.error(key, what))
 }
 
-fn empty_store(limits: &BrokerConfig) -> EmptyStore {
-    EmptyStore { wal_bytes: limits.wal_bytes, queue_bytes_max: limits.store_queue_bytes_max }
+fn empty_store(limits: &BrokerConfig) -> EmptyStoreSize {
+    EmptyStoreSize { wal_bytes: limits.wal_bytes, queue_bytes_max: limits.store_queue_bytes_max }
 }

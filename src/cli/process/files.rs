@@ -9,10 +9,10 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 use tidegate_files::links::{self, LinkError};
 use tidegate_files::rights;
-use tidegate_settings::Loaded;
+use tidegate_settings::LoadedConfig;
 
 /// Takes the files that this user cannot write out of the settings, with one warning for all.
-pub(crate) fn leave_out_unwritable(loaded: &mut Loaded) {
+pub(crate) fn leave_out_unwritable(loaded: &mut LoadedConfig) {
     let Some(conf) = &mut loaded.mosquitto_conf else { return };
     let files = [
         ("pid_file", &mut loaded.settings.admin.pid_file, ""),
@@ -48,7 +48,7 @@ fn check_writable(path: &Path) -> Result<(), LinkError> {
 
 /// The folder of the PID file, if root has to create it. `/run` is empty after each boot, and it was
 /// Mosquitto's service that created the folder there.
-pub(crate) fn missing_run_folder(loaded: &Loaded) -> Option<&Path> {
+pub(crate) fn missing_run_folder(loaded: &LoadedConfig) -> Option<&Path> {
     let folder = loaded.settings.admin.pid_file.as_deref()?.parent()?;
     let is_below_run = matches!(folder.parent()?.to_str()?, "/run" | "/var/run");
     (is_below_run && !folder.exists()).then_some(folder)
@@ -56,7 +56,7 @@ pub(crate) fn missing_run_folder(loaded: &Loaded) -> Option<&Path> {
 
 /// For `check`, which creates nothing: root would create the folder of the PID file, so that file is no
 /// cause for a warning.
-pub(crate) fn assume_run_folder(loaded: &mut Loaded) {
+pub(crate) fn assume_run_folder(loaded: &mut LoadedConfig) {
     if geteuid().is_root() && missing_run_folder(loaded).is_some() {
         loaded.settings.admin.pid_file = None;
     }

@@ -15,7 +15,7 @@ use tidegate_files::links::{self, LinkError};
 use tidegate_settings::Settings;
 use tidegate_settings::last_good::copy::COPY_NAME;
 
-use crate::setup::service::Account;
+use crate::setup::service::OsAccount;
 
 /// The mode of a new data folder: other users must not read the messages.
 const FOLDER_MODE: u32 = 0o750;
@@ -26,7 +26,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 
 /// Gives `account` the store's folder and files, and the backlog files. Returns a warning for each failure:
 /// the user may be able to write them all the same.
-pub(super) fn store(settings: &Settings, account: &Account) -> Vec<String> {
+pub(super) fn store(settings: &Settings, account: &OsAccount) -> Vec<String> {
     let mut results = vec![(&settings.data_dir, data_folder(settings, account))];
     for backlog in &settings.limits.backlogs {
         if backlog.path.exists() {
@@ -40,7 +40,7 @@ pub(super) fn store(settings: &Settings, account: &Account) -> Vec<String> {
 }
 
 /// Creates the folder of the PID file. A failure shows as a warning about that file.
-pub(super) fn run_folder(path: &Path, account: Option<&Account>) {
+pub(super) fn run_folder(path: &Path, account: Option<&OsAccount>) {
     if let Ok(folder) = links::create_folder(path)
         && let Some(account) = account
     {
@@ -48,7 +48,7 @@ pub(super) fn run_folder(path: &Path, account: Option<&Account>) {
     }
 }
 
-fn data_folder(settings: &Settings, account: &Account) -> Result<(), LinkError> {
+fn data_folder(settings: &Settings, account: &OsAccount) -> Result<(), LinkError> {
     let is_new = !settings.data_dir.exists();
     let folder = links::create_folder(&settings.data_dir)?;
     if is_new {
@@ -69,14 +69,14 @@ fn data_folder(settings: &Settings, account: &Account) -> Result<(), LinkError> 
     Ok(())
 }
 
-fn backlog_file(path: &Path, account: &Account) -> Result<(), LinkError> {
+fn backlog_file(path: &Path, account: &OsAccount) -> Result<(), LinkError> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
     give_files(&links::open_folder(parent)?, &[name], account).map(drop)
 }
 
 /// Makes `account` the owner of the files with these `names`, also with a suffix such as `.scratch`. Returns
 /// whether the folder contains anything else.
-fn give_files(folder: &OwnedFd, names: &[&OsStr], account: &Account) -> Result<bool, LinkError> {
+fn give_files(folder: &OwnedFd, names: &[&OsStr], account: &OsAccount) -> Result<bool, LinkError> {
     let mut has_other_files = false;
     for entry in Dir::read_from(folder)? {
         let entry = entry?;
@@ -102,7 +102,7 @@ fn plain_file(folder: &OwnedFd, name: &OsStr) -> Option<File> {
     (found.is_file() && found.nlink() == 1).then_some(file)
 }
 
-fn give(opened: &OwnedFd, account: &Account) -> Result<(), LinkError> {
+fn give(opened: &OwnedFd, account: &OsAccount) -> Result<(), LinkError> {
     // Change the owner only if it differs, to avoid a write to the flash at each start.
     if rustix::fs::fstat(opened)?.st_uid != account.uid.as_raw() {
         fchown(opened, Some(account.uid), Some(account.gid))?;

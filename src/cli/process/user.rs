@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use rustix::process::geteuid;
 use tidegate_files::links::{self, LinkError};
-use tidegate_settings::{Loaded, Settings, SettingsError};
+use tidegate_settings::{LoadedConfig, Settings, SettingsError};
 
 use super::{files, hand_over};
-use crate::setup::service::{self, Account};
+use crate::setup::service::{self, OsAccount};
 
 /// Mosquitto's default user.
 pub(crate) const MOSQUITTO: &str = "mosquitto";
@@ -21,7 +21,7 @@ const NOBODY: &str = "nobody";
 ///
 /// # Errors
 /// If the gateway would run with more rights than configured, or root would follow another user's link.
-pub(crate) fn give_up_root(loaded: &mut Loaded) -> anyhow::Result<()> {
+pub(crate) fn give_up_root(loaded: &mut LoadedConfig) -> anyhow::Result<()> {
     if !geteuid().is_root() {
         return Ok(());
     }
@@ -29,7 +29,7 @@ pub(crate) fn give_up_root(loaded: &mut Loaded) -> anyhow::Result<()> {
     if let Some(folder) = files::missing_run_folder(loaded) {
         hand_over::run_folder(folder, account.as_ref());
     }
-    let Some(account) = account else { return refuse_links(loaded) };
+    let Some(account) = account else { return reject_untrusted_links(loaded) };
     loaded.warnings.extend(hand_over::store(&loaded.settings, &account));
     account.assume().with_context(|| format!("the gateway cannot change to user {}", account.name))
 }
@@ -38,16 +38,16 @@ pub(crate) fn give_up_root(loaded: &mut Loaded) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// If there is no such user.
-pub(crate) fn configured(loaded: &mut Loaded) -> Result<Option<Account>, SettingsError> {
+pub(crate) fn configured(loaded: &mut LoadedConfig) -> Result<Option<OsAccount>, SettingsError> {
     let Some(name) = loaded.mosquitto_conf.as_ref().and_then(|conf| conf.user.clone()) else {
         return Ok(None);
     };
     if name == "root" {
         return Ok(None);
     }
-    let mut found = Account::find(&name, &service::root());
+    let mut found = OsAccount::find(&name, &service::root());
     if found.is_none() && name == MOSQUITTO {
-        found = Account::find(NOBODY, &service::root());
+        found = OsAccount::find(NOBODY, &service::root());
         loaded.warnings.push(format!("there is no user {MOSQUITTO}, so the gateway runs as {NOBODY}"));
     }
     let Some(account) = found else {
@@ -58,7 +58,7 @@ pub(crate) fn configured(loaded: &mut Loaded) -> Result<Option<Account>, Setting
 }
 
 /// Fails if this process is root and would reach one of its files through a link of another user.
-pub(crate) fn refuse_links(loaded: &Loaded) -> anyhow::Result<()> {
+pub(crate) fn reject_untrusted_links(loaded: &LoadedConfig) -> anyhow::Result<()> {
     if !geteuid().is_root() {
         return Ok(());
     }

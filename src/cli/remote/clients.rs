@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::Args;
-use tidegate_admin::request::clients::{CLIENTS_LISTED_MAX, Client, ClientEnvelope, ClientResponse};
-use tidegate_model::refusals::text::{grouped, plain};
-use tidegate_model::status::{Overdue, OverdueDevice};
+use tidegate_admin::request::clients::{CLIENTS_LISTED_MAX, ClientEnvelope, ClientResponse, ClientSummary};
+use tidegate_model::rejections::text::{grouped, plain};
+use tidegate_model::status::{OverdueDevice, OverdueDevices};
 use tidegate_model::text::table::Heading::{Number, Text};
 use tidegate_model::text::table::fitted;
 use tidegate_model::text::{counted, duration, span};
@@ -14,8 +14,8 @@ use tidegate_model::text::{counted, duration, span};
 use super::decode;
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
-use crate::advice::Advice;
-use crate::output::{Screen, show, show_json, show_with_verdict};
+use crate::advice::AdviceFormatter;
+use crate::output::{TerminalSize, show, show_json, show_with_verdict};
 
 /// The most clients that a remote gateway is asked for: its response has at most 64 KiB.
 const REMOTE_CLIENTS_MAX: usize = 50;
@@ -50,14 +50,14 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
         bail!("unexpected response from the gateway")
     };
     let overdue = overdue.unwrap_or_default();
-    let screen = Screen::stdout();
-    let notes = if screen.is_some() {
-        legend(&clients) + &unfinished_work(&clients) + &rejected_note(&admin, &args.local, &clients)?
+    let screen = TerminalSize::stdout();
+    let hints = if screen.is_some() {
+        legend(&clients) + &unfinished_work(&clients) + &rejected_hint(&admin, &args.local, &clients)?
     } else {
         String::new()
     };
     if clients.is_empty() && overdue.count == 0 && screen.is_some() {
-        show(&format!("No client is connected, and none has a session.\n{notes}"))?;
+        show(&format!("No client is connected, and none has a session.\n{hints}"))?;
         return Ok(ExitCode::SUCCESS);
     }
 
@@ -66,16 +66,16 @@ pub fn clients(args: &ClientsArgs) -> anyhow::Result<ExitCode> {
     let table = table(&clients, missing, now, columns) + &overdue_table(&overdue, columns);
     let connected = grouped(clients.iter().filter(|client| client.connected).count() as u64);
     let listed = counted(clients.len() as u64, "client", "clients");
-    show_with_verdict(&(table + &notes), &format!("{listed} listed, {connected} of them connected.\n"))?;
+    show_with_verdict(&(table + &hints), &format!("{listed} listed, {connected} of them connected.\n"))?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// What the table alone would leave a reader to guess about these clients.
-fn legend(clients: &[Client]) -> String {
-    let has_other_queue = |client: &Client| {
+fn legend(clients: &[ClientSummary]) -> String {
+    let has_other_queue = |client: &ClientSummary| {
         let has_shared_backlog = client.backlog.is_some_and(|backlog| backlog.shared > 0);
-        let holds_jobs = client.under_way > client.queued_with_durable();
-        has_shared_backlog || holds_jobs
+        let has_jobs_in_flight = client.under_way > client.queued_with_durable();
+        has_shared_backlog || has_jobs_in_flight
     };
 
     let mut out = String::new();
@@ -94,11 +94,11 @@ pub(crate) fn label(id: &str, header: Option<&str>) -> String {
 }
 
 /// A line for each STOMP client that has messages in flight or has an open transaction.
-fn unfinished_work(clients: &[Client]) -> String {
-    let is_busy = |client: &&Client| {
+fn unfinished_work(clients: &[ClientSummary]) -> String {
+    let is_busy = |client: &&ClientSummary| {
         client.protocol.as_deref() == Some("STOMP") && client.under_way + client.transactions > 0
     };
-    let line = |client: &Client| {
+    let line = |client: &ClientSummary| {
         let name = plain(&label(&client.client, client.stomp_client_id.as_deref()), NAME_BYTES_MAX);
         let open = match client.transactions {
             0 => String::new(),
@@ -109,26 +109,26 @@ fn unfinished_work(clients: &[Client]) -> String {
     clients.iter().filter(is_busy).map(line).collect()
 }
 
-fn is_lost(client: &Client) -> bool {
+fn is_lost(client: &ClientSummary) -> bool {
     !client.connected && matches!(client.disconnect_reason.as_deref(), Some("connection_lost" | "keep_alive"))
 }
 
 /// A line on the clients that are rejected and not `listed`. Empty if there are none.
-fn rejected_note(admin: &AdminClient, local: &LocalArgs, listed: &[Client]) -> anyhow::Result<String> {
+fn rejected_hint(admin: &AdminClient, local: &LocalArgs, listed: &[ClientSummary]) -> anyhow::Result<String> {
     let body = admin.get("/api/v1/refused")?;
-    let ClientResponse::Refused(refused) = decode::<ClientEnvelope>(&body)?.answer else {
+    let ClientResponse::Refused(rejected) = decode::<ClientEnvelope>(&body)?.answer else {
         bail!("unexpected response from the gateway")
     };
     let is_listed = |name: &str| listed.iter().any(|client| client.client == name);
-    if refused.iter().all(|one| one.ended.is_some() || is_listed(&one.client)) {
+    if rejected.iter().all(|one| one.ended.is_some() || is_listed(&one.client)) {
         return Ok(String::new());
     }
-    let advice = Advice::new(&local.settings(), admin);
+    let advice = AdviceFormatter::new(&local.settings(), admin);
     Ok(format!("Rejected clients are not listed. To see them: {}\n", advice.command(&["tidegate", "why"])))
 }
 
 /// `missing` counts the clients that the gateway has left out.
-fn table(clients: &[Client], missing: u64, now: u64, columns: usize) -> String {
+fn table(clients: &[ClientSummary], missing: u64, now: u64, columns: usize) -> String {
     let head = [
         Text("CLIENT"),
         Text("USER"),
@@ -147,7 +147,7 @@ fn table(clients: &[Client], missing: u64, now: u64, columns: usize) -> String {
 }
 
 /// The overdue devices have a table of their own, since they may never have connected. Empty if there are none.
-fn overdue_table(overdue: &Overdue, columns: usize) -> String {
+fn overdue_table(overdue: &OverdueDevices, columns: usize) -> String {
     if overdue.count == 0 {
         return String::new();
     }
@@ -173,7 +173,7 @@ fn overdue_table(overdue: &Overdue, columns: usize) -> String {
     out
 }
 
-fn row(client: &Client, now: u64) -> [String; 7] {
+fn row(client: &ClientSummary, now: u64) -> [String; 7] {
     let text = |text: Option<&str>| plain(text.unwrap_or("-"), NAME_BYTES_MAX).into_string();
     let tls = (client.tls == Some(true)).then_some("TLS");
     let protocol = [client.protocol.as_deref(), client.protocol_version.as_deref(), tls];
@@ -207,20 +207,20 @@ mod tests {
 
     #[test]
     fn the_legend_explains_only_what_the_table_has() {
-        let lost = Client { disconnect_reason: Some("keep_alive".into()), ..Client::default() };
-        let worker = Client { connected: true, under_way: 4, ..lost.clone() };
-        assert_eq!(legend(&[Client::default()]), "");
+        let lost = ClientSummary { disconnect_reason: Some("keep_alive".into()), ..ClientSummary::default() };
+        let worker = ClientSummary { connected: true, under_way: 4, ..lost.clone() };
+        assert_eq!(legend(&[ClientSummary::default()]), "");
         assert_eq!(legend(&[lost]), "A lost client went offline without a DISCONNECT.\n");
         assert!(legend(&[worker]).starts_with("QUEUED leaves out"));
     }
 
     #[test]
     fn a_client_that_has_left_without_a_disconnect_is_lost() {
-        let client = |name: &str, reason: &str| Client {
+        let client = |name: &str, reason: &str| ClientSummary {
             client: name.into(),
             away_since: Some(0),
             disconnect_reason: Some(reason.into()),
-            ..Client::default()
+            ..ClientSummary::default()
         };
         let expected = "\
 CLIENT  USER  ADDRESS  PROTOCOL  STATE    QUEUED  LAST SEEN

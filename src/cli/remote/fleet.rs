@@ -10,13 +10,13 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Args;
 use serde_json::json;
-use tidegate_admin::fleet::exporter::{self, Shared};
-use tidegate_admin::fleet::listen::{Subscriber, listen, now};
+use tidegate_admin::fleet::exporter::{self, SharedFleetSnapshot};
+use tidegate_admin::fleet::listen::{ReportSubscriber, listen, now};
 use tidegate_admin::fleet::metrics::FleetSnapshot;
-use tidegate_admin::fleet::{Table, alert, show};
-use tidegate_admin::report::overview::alert::Alert;
+use tidegate_admin::fleet::{FleetTable, alert, show};
+use tidegate_admin::report::overview::alert::AlertCondition;
 use tidegate_bridge::config::address::Address;
-use tidegate_bridge::config::standbys::Standbys;
+use tidegate_bridge::config::standbys::StandbyKind;
 use tidegate_bridge::config::{self, LinkConfig, Secret, TlsConfig};
 use tidegate_model::Message;
 use tokio::time::{Instant, timeout};
@@ -73,7 +73,7 @@ pub struct FleetArgs {
     json: bool,
     /// Exits with 2 if this holds for any gateway: offline=15m, full=7d, waiting=100000, overdue=1; repeatable.
     #[arg(long, value_name = "WHAT=VALUE")]
-    alert: Vec<Alert>,
+    alert: Vec<AlertCondition>,
     /// Keeps running and serves Prometheus metrics.
     #[arg(long, value_name = "ADDRESS:PORT", conflicts_with_all = ["json", "alert", "all"])]
     metrics: Option<SocketAddr>,
@@ -95,7 +95,7 @@ pub fn fleet(args: &FleetArgs) -> anyhow::Result<ExitCode> {
 
 fn config(args: &FleetArgs) -> anyhow::Result<LinkConfig> {
     check_topic(&args.topic)?;
-    let login = Login {
+    let login = CentralBrokerLogin {
         urls: &args.url,
         username: args.username.as_ref(),
         password_file: args.password_file.as_ref(),
@@ -116,7 +116,7 @@ pub(crate) fn check_topic(topic: &str) -> anyhow::Result<()> {
 
 /// A central broker and the credentials for it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Login<'a> {
+pub(crate) struct CentralBrokerLogin<'a> {
     /// The URLs of the central broker and its standbys.
     pub urls: &'a [String],
     pub username: Option<&'a String>,
@@ -132,7 +132,7 @@ pub(crate) fn random_id() -> String {
     format!("{:016x}", RandomState::new().hash_one(std::process::id()))
 }
 
-impl Login<'_> {
+impl CentralBrokerLogin<'_> {
     fn addresses(self) -> anyhow::Result<Vec<Address>> {
         self.urls.iter().map(|url| Address::parse(url).map_err(|what| anyhow::anyhow!("{what}"))).collect()
     }
@@ -151,7 +151,7 @@ impl Login<'_> {
             name: "fleet".into(),
             addresses: self.addresses()?,
             // Treat the URLs as one cluster: each broker sends the retained reports, so a failover loses nothing.
-            standbys: Standbys::Cluster,
+            standbys: StandbyKind::Cluster,
             down_after_millis: 0,
             gateway_id: client_id.clone(),
             client_id,
@@ -190,8 +190,8 @@ async fn once(config: LinkConfig, args: &FleetArgs) -> anyhow::Result<ExitCode> 
 
 /// Collects the gateways' retained reports from the first central broker that responds. `brokers` is the
 /// number of addresses that may be tried.
-async fn gather(subscriber: &mut Subscriber, brokers: u32) -> anyhow::Result<Table> {
-    let mut table = Table::default();
+async fn gather(subscriber: &mut ReportSubscriber, brokers: u32) -> anyhow::Result<FleetTable> {
+    let mut table = FleetTable::default();
     let began = Instant::now();
     let mut quiet_since = began;
     loop {
@@ -221,11 +221,11 @@ async fn gather(subscriber: &mut Subscriber, brokers: u32) -> anyhow::Result<Tab
     }
 }
 
-fn receive(table: &mut Table, message: &Message) {
+fn receive(table: &mut FleetTable, message: &Message) {
     table.receive(message.topic(), message.payload(), now());
 }
 
-fn json(table: &Table, now: u64) -> anyhow::Result<String> {
+fn json(table: &FleetTable, now: u64) -> anyhow::Result<String> {
     let gateways = table.worst_first().into_iter().map(|(name, gateway)| {
         json!({
             "gateway": name,
@@ -236,26 +236,26 @@ fn json(table: &Table, now: u64) -> anyhow::Result<String> {
         })
     });
     let gateways: Vec<_> = gateways.collect();
-    let answer = json!({ "api": 1, "now": now.saturating_mul(1000), "gateways": gateways });
-    Ok(output::safe_json(&serde_json::to_string(&answer).context("cannot encode the JSON output")?) + "\n")
+    let document = json!({ "api": 1, "now": now.saturating_mul(1000), "gateways": gateways });
+    Ok(output::safe_json(&serde_json::to_string(&document).context("cannot encode the JSON output")?) + "\n")
 }
 
 /// Follows the gateways' reports and serves them as Prometheus metrics, until Ctrl-C.
 async fn serve(config: LinkConfig, args: &FleetArgs, address: SocketAddr) -> anyhow::Result<ExitCode> {
     let listener = exporter::bind(address).await?;
     eprintln!("serving http://{address}/metrics; stop with Ctrl-C");
-    let seen: Shared = Arc::new(Mutex::new(FleetSnapshot::default()));
+    let seen: SharedFleetSnapshot = Arc::new(Mutex::new(FleetSnapshot::default()));
     let mut subscriber = listen(config, &args.topic);
     let listens = async {
-        let mut told = None;
+        let mut reported_error = None;
         loop {
             let message = timeout(Duration::from_secs(1), subscriber.receive()).await;
             let link = subscriber.status.snapshot();
-            if link.last_error != told {
+            if link.last_error != reported_error {
                 if let Some(why) = &link.last_error {
                     output::complain(&format!("the connection to the central broker failed: {why}"));
                 }
-                told = link.last_error;
+                reported_error = link.last_error;
             }
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
             seen.is_connected = link.connected_since.is_some();

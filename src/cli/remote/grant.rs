@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::anyhow;
 use clap::Args;
 use tidegate_admin::client;
-use tidegate_admin::request::queues::Granted;
+use tidegate_admin::request::queues::GrantResponse;
 use tidegate_model::text::units::Volume;
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{name, span, volume};
@@ -29,7 +29,7 @@ pub struct GrantArgs {
 pub fn grant(args: &GrantArgs) -> anyhow::Result<ExitCode> {
     let path = format!("/api/v1/bridges/{}/grant?bytes={}", encode_segment(&args.bridge), args.amount);
     let body = client::post(&args.local.socket()?, &path).map_err(|error| anyhow!(error.sentence()))?;
-    let Granted { usage, .. } = decode(&body)?;
+    let GrantResponse { usage, .. } = decode(&body)?;
     say(&format!(
         "The bridge {} may use {} in this period, which ends in {}. It has used {}.\n",
         name(&args.bridge),

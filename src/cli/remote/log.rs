@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use tidegate_admin::report::log_line;
-use tidegate_admin::routes::log::{Line, Lines};
-use tidegate_model::refusals::text::plain;
+use tidegate_admin::routes::log::{LogLine, LogResponse};
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::{counted, instant, name};
 
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
 use super::{decode, omissions};
-use crate::output::{Screen, note, safe_json, time_column};
+use crate::output::{TerminalSize, safe_json, show_notice, time_column};
 use crate::say;
 
 /// Polling interval of `--follow`.
@@ -39,14 +39,14 @@ pub fn log(args: &LogArgs) -> anyhow::Result<ExitCode> {
     let mut after = 0;
     loop {
         let body = admin.get(&format!("/api/v1/log?after={after}"))?;
-        let found: Lines = decode(&body)?;
-        say(&shown(&found, args.json, Screen::stdout())?)?;
-        note(&omissions(&body));
+        let found: LogResponse = decode(&body)?;
+        say(&shown(&found, args.json, TerminalSize::stdout())?)?;
+        show_notice(&omissions(&body));
         if let AdminClient::Remote(remote) = &admin
             && after == 0
             && !args.json
         {
-            note(&format!(
+            show_notice(&format!(
                 "Any command in these lines is to be run on the gateway {}.\n",
                 name(&remote.gateway.name)
             ));
@@ -60,7 +60,7 @@ pub fn log(args: &LogArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
-fn shown(found: &Lines, json: bool, screen: Option<Screen>) -> anyhow::Result<String> {
+fn shown(found: &LogResponse, json: bool, screen: Option<TerminalSize>) -> anyhow::Result<String> {
     let mut out = String::new();
     if found.missed > 0 && !json {
         out += &format!("({} missed)\n", counted(found.missed, "line was", "lines were"));
@@ -76,8 +76,8 @@ fn shown(found: &Lines, json: bool, screen: Option<Screen>) -> anyhow::Result<St
 }
 
 /// Formats a log line for a pipe or file: `2026-12-24 09:15:02Z  warn  bridge  text`.
-pub fn written(line: &Line) -> String {
-    let Line { at, level, part, text, .. } = line;
+pub fn written(line: &LogLine) -> String {
+    let LogLine { at, level, part, text, .. } = line;
     let time = time_column(instant(*at), None);
     format!("{time}  {:<5}  {:<7}  {}", plain(level, 9), plain(part, 20), plain(text, 4000))
 }
@@ -88,15 +88,15 @@ mod tests {
 
     #[test]
     fn a_line_says_when_how_grave_and_who() {
-        let line = Line {
+        let line = LogLine {
             at: 1_798_104_902_000,
             level: "warn".into(),
             part: "bridge".into(),
             text: "away\u{1b}".into(),
-            ..Line::default()
+            ..LogLine::default()
         };
         assert_eq!(written(&line), "2026-12-24 09:35:02Z  warn   bridge   away?");
-        let found = Lines { missed: 2, lines: vec![line], ..Lines::default() };
+        let found = LogResponse { missed: 2, lines: vec![line], ..LogResponse::default() };
         assert!(shown(&found, false, None).unwrap().starts_with("(2 lines"));
         assert!(shown(&found, true, None).unwrap().starts_with('{'));
     }

@@ -26,7 +26,7 @@ pub(crate) mod why;
 use anyhow::Context;
 use serde::de::DeserializeOwned;
 use tidegate_admin::fleet::fit::omitted;
-use tidegate_model::refusals::text::grouped;
+use tidegate_model::rejections::text::grouped;
 use tidegate_model::text::name;
 
 /// Parses a JSON response of the admin interface.

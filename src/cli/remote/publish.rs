@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::{Value, json};
 use tidegate_admin::client;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 
 use super::decode;
 use super::local::LocalArgs;
@@ -38,11 +38,11 @@ pub struct PublishArgs {
 pub fn publish(args: &PublishArgs) -> anyhow::Result<ExitCode> {
     let socket = args.local.socket()?;
     let draft = json!({ "topic": args.topic, "text": args.text, "retain": args.retain });
-    let answer = client::post_text(&socket, "/api/v1/publish", &draft.to_string());
-    let answer = answer.map_err(|error| anyhow::anyhow!(error.sentence()))?;
-    let answer: Value = decode(&answer)?;
+    let response = client::post_text(&socket, "/api/v1/publish", &draft.to_string());
+    let response = response.map_err(|error| anyhow::anyhow!(error.sentence()))?;
+    let response: Value = decode(&response)?;
     let topic = plain(&args.topic, TOPIC_BYTES_MAX);
-    show(&match answer["subscribed"].as_bool() {
+    show(&match response["subscribed"].as_bool() {
         Some(true) => format!("Published to {topic}.\n"),
         _ => format!("Published to {topic}. There are no subscribers.\n"),
     })?;

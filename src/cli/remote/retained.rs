@@ -11,7 +11,7 @@ use tidegate_admin::client;
 use tidegate_admin::request::messages::{
     RetainedCount, RetainedDeleted, RetainedMessage, RetainedPage, RetainedResend,
 };
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{counted, instant};
 use tidegate_model::topic::has_wildcard;
@@ -19,11 +19,11 @@ use tidegate_model::topic::has_wildcard;
 use super::decode;
 use super::local::LocalArgs;
 use super::watch::payload;
-use crate::output::{Screen, confirm, safe_json, show, time_column};
+use crate::output::{TerminalSize, confirm, safe_json, show, time_column};
 use crate::say;
 
 /// Messages per request.
-const PART_MESSAGES: usize = 500;
+const PAGE_MESSAGES: usize = 500;
 /// Bytes of a payload that are printed.
 const TEXT_BYTES_MAX: usize = 200;
 
@@ -86,17 +86,17 @@ pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
             let mut after = String::new();
             loop {
                 let path = format!(
-                    "/api/v1/retained?filter={}&limit={PART_MESSAGES}{after}",
+                    "/api/v1/retained?filter={}&limit={PAGE_MESSAGES}{after}",
                     encode_segment(filter)
                 );
                 let body = client::get(&socket, &path).map_err(|error| anyhow!(error.sentence()))?;
                 let found: RetainedPage = decode(&body)?;
                 let print = if *json { say } else { show };
-                print(&shown(&found.retained, *json, Screen::stdout())?)?;
+                print(&shown(&found.retained, *json, TerminalSize::stdout())?)?;
                 let Some(next) = found.next else { break };
                 after = format!("&after={}", encode_segment(&next));
             }
-            if filter.starts_with(['#', '+']) && Screen::stdout().is_some() && !*json {
+            if filter.starts_with(['#', '+']) && TerminalSize::stdout().is_some() && !*json {
                 show("Topics that begin with $ are left out: name their first level, as in '$SYS/#'.\n")?;
             }
         }
@@ -139,7 +139,7 @@ fn delete_matching(socket: &Path, filter: &str, yes: bool) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-fn shown(messages: &[RetainedMessage], json: bool, screen: Option<Screen>) -> anyhow::Result<String> {
+fn shown(messages: &[RetainedMessage], json: bool, screen: Option<TerminalSize>) -> anyhow::Result<String> {
     let mut out = String::new();
     for message in messages {
         if json {

@@ -8,8 +8,8 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use tidegate_admin::client;
 use tidegate_admin::report::table::bytes;
-use tidegate_admin::request::clients::{Client, ClientEnvelope, ClientResponse};
-use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_admin::request::clients::{ClientEnvelope, ClientResponse, ClientSummary};
+use tidegate_model::rejections::text::{grouped, plain};
 use tidegate_model::text::table::Heading::{Number, Text};
 use tidegate_model::text::table::fitted;
 use tidegate_model::text::url::encode_segment;
@@ -17,7 +17,7 @@ use tidegate_model::text::{duration, messages};
 
 use super::decode;
 use super::local::LocalArgs;
-use crate::output::{self, Screen, confirm, show, show_with_verdict};
+use crate::output::{self, TerminalSize, confirm, show, show_with_verdict};
 use crate::say;
 use crate::text::counted;
 
@@ -63,7 +63,8 @@ pub fn session(args: &SessionArgs) -> anyhow::Result<ExitCode> {
         SessionJob::List => list(&socket)?,
         SessionJob::Disconnect { client } => {
             let path = format!("/api/v1/clients/{}/disconnect", encode_segment(client));
-            let body = client::post(&socket, &path).map_err(|error| told("nothing was changed", error))?;
+            let body = client::post(&socket, &path)
+                .map_err(|error| explain_rejection("nothing was changed", error))?;
             if args.json { output::show_json(&body)? } else { show("The client is disconnected.\n")? }
         }
         SessionJob::End { client, yes } => return end(&socket, client, *yes, args.json),
@@ -81,7 +82,7 @@ fn list(socket: &Path) -> anyhow::Result<()> {
     let ClientResponse::Clients(clients) = envelope.answer else {
         bail!("unexpected response from the gateway")
     };
-    if clients.is_empty() && Screen::stdout().is_some() {
+    if clients.is_empty() && TerminalSize::stdout().is_some() {
         return show("No client has a session.\n");
     }
 
@@ -116,7 +117,7 @@ fn end(socket: &Path, name: &str, yes: bool, json: bool) -> anyhow::Result<ExitC
     // Delete unconditionally only if the user has agreed to lose messages, including those that arrive meanwhile.
     let has_agreed = yes || (count > 0 && !found.connected);
     let body = client::delete(socket, &if has_agreed { path } else { format!("{path}?seen=0") });
-    let body = body.map_err(|error| told("the session was not deleted", error))?;
+    let body = body.map_err(|error| explain_rejection("the session was not deleted", error))?;
     match read(&body)? {
         _ if json => output::show_json(&body)?,
         ClientResponse::Ended(deleted) => show(&format!("Deleted the session and {}.\n", messages(deleted)))?,
@@ -136,16 +137,16 @@ fn loss(client: &str, count: u64, own: u64) -> String {
 }
 
 /// If the gateway rejected the request, puts `what` before its reason.
-fn told(what: &str, error: client::ClientError) -> anyhow::Error {
+fn explain_rejection(what: &str, error: client::ClientError) -> anyhow::Error {
     match error {
-        client::ClientError::Refused { .. } => anyhow::anyhow!("{what}: {}", error.sentence()),
+        client::ClientError::ErrorStatus { .. } => anyhow::anyhow!("{what}: {}", error.sentence()),
         error => error.into(),
     }
 }
 
 /// `missing` counts the sessions that the gateway has left out.
-fn table(clients: &[Client], missing: u64, columns: usize) -> String {
-    let row = |client: &Client| {
+fn table(clients: &[ClientSummary], missing: u64, columns: usize) -> String {
+    let row = |client: &ClientSummary| {
         let state = if client.connected { "connected" } else { "offline" };
         let oldest = client.oldest_ms.map_or_else(|| "-".to_owned(), duration);
         let name = plain(&client.client, LINE_BYTES_MAX).into_string();
@@ -162,10 +163,10 @@ fn table(clients: &[Client], missing: u64, columns: usize) -> String {
     out
 }
 
-fn total(clients: &[Client]) -> String {
+fn total(clients: &[ClientSummary]) -> String {
     let sessions = counted(clients.len() as u64, "session", "sessions");
     let offline = grouped(clients.iter().filter(|client| !client.connected).count() as u64);
-    let queued = grouped(clients.iter().map(Client::queued).sum());
+    let queued = grouped(clients.iter().map(ClientSummary::queued).sum());
     format!("{sessions} listed, {offline} offline. {queued} queued, counting each session's copy.\n")
 }
 
@@ -175,12 +176,12 @@ mod tests {
 
     #[test]
     fn the_table_fits_a_terminal_names_stay_whole_and_nothing_is_left_out_in_silence() {
-        let client = Client {
+        let client = ClientSummary {
             client: format!("\u{1b}[31m{}", "x".repeat(60)),
             waiting: 123_456_789,
             waiting_bytes: u64::MAX,
             oldest_ms: Some(1_000_000_000_000),
-            ..Client::default()
+            ..ClientSummary::default()
         };
         let text = table(std::slice::from_ref(&client), 0, 80);
         assert!(!text.contains('\u{1b}') && text.contains(&"x".repeat(60)) && !text.contains("not listed"));

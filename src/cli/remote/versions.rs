@@ -19,7 +19,7 @@ static ASKED: OnceLock<AdminClient> = OnceLock::new();
 
 /// The version of a gateway, as its status and its overview name it.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Version {
+pub(crate) struct GatewayVersion {
     version: String,
     commit: Option<String>,
 }
@@ -36,10 +36,10 @@ pub(crate) fn explain(error: &anyhow::Error) -> Option<String> {
         return None;
     }
     let admin = ASKED.get()?;
-    Version::in_overview(&admin.get("/api/v1/overview?history=0").ok()?)?.difference(admin)
+    GatewayVersion::in_overview(&admin.get("/api/v1/overview?history=0").ok()?)?.difference(admin)
 }
 
-impl Version {
+impl GatewayVersion {
     pub(crate) fn of(gateway: &GatewayView) -> Self {
         Self { version: gateway.version.clone(), commit: gateway.commit.clone() }
     }

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Args;
 use tidegate_admin::client::{self, ClientError};
-use tidegate_admin::fleet::requester::Gateway;
+use tidegate_admin::fleet::requester::FleetGateway;
 use tidegate_model::text::shell::quoted;
 
-use super::fleet::{Login, check_topic, random_id};
+use super::fleet::{CentralBrokerLogin, check_topic, random_id};
 use super::versions;
 use crate::SettingsArgs;
 use crate::advice::path_word;
@@ -62,7 +62,7 @@ pub enum AdminClient {
 /// A gateway behind the central broker.
 #[derive(Clone, Debug)]
 pub struct RemoteGateway {
-    pub(crate) gateway: Gateway,
+    pub(crate) gateway: FleetGateway,
     /// The flags that have selected it, for a shell.
     pub(crate) flags: Vec<String>,
 }
@@ -82,7 +82,7 @@ impl RemoteArgs {
         if name.is_empty() || name.contains(['/', '+', '#']) {
             anyhow::bail!("--gateway: expected the name of a gateway, found \"{name}\"");
         }
-        let login = Login {
+        let login = CentralBrokerLogin {
             urls: std::slice::from_ref(url),
             username: self.username.as_ref(),
             password_file: self.password_file.as_ref(),
@@ -91,7 +91,7 @@ impl RemoteArgs {
             client_id: None,
         };
         let broker = login.config().context("--via")?;
-        let gateway = Gateway { broker, topic: self.topic.clone(), name: name.clone() };
+        let gateway = FleetGateway { broker, topic: self.topic.clone(), name: name.clone() };
         let admin = AdminClient::Remote(Box::new(RemoteGateway { gateway, flags: self.flags() }));
         versions::remember(&admin);
         Ok(admin)
@@ -126,12 +126,12 @@ impl AdminClient {
             Self::Remote(remote) => &remote.gateway,
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let answer = runtime.block_on(gateway.get(path, &random_id()));
+        let response = runtime.block_on(gateway.get(path, &random_id()));
         // Shut the runtime down without waiting, since a DNS lookup may hang.
         runtime.shutdown_background();
-        match answer {
+        match response {
             Ok((OK, body)) => Ok(body),
-            Ok((code, body)) => Err(ClientError::Refused { code, body }),
+            Ok((code, body)) => Err(ClientError::ErrorStatus { code, body }),
             Err(error) => Err(ClientError::Io(std::io::Error::other(error))),
         }
     }

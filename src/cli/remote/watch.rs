@@ -6,13 +6,13 @@ use clap::Args;
 use serde_json::Value;
 use tidegate_admin::client::follow::follow;
 use tidegate_admin::request::messages::WatchedMessage;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::time_of_day;
 use tidegate_model::text::url::encode_segment;
 
 use super::decode;
 use super::local::LocalArgs;
-use crate::output::{Screen, complain, show, show_json, time_column};
+use crate::output::{TerminalSize, complain, show, show_json, time_column};
 
 /// Bytes of a payload that are printed.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -47,11 +47,11 @@ pub fn watch(args: &WatchArgs) -> anyhow::Result<ExitCode> {
     let filter = encode_segment(&args.filter);
     let name = encode_segment(client);
     let path = format!("/api/v1/watch?filter={filter}&client={name}");
-    let mut answer = follow(&socket, &path).map_err(|error| anyhow::anyhow!(error.sentence()))?;
+    let mut events = follow(&socket, &path).map_err(|error| anyhow::anyhow!(error.sentence()))?;
     let from = if client.is_empty() { String::new() } else { format!(" from {}", plain(client, 200)) };
     complain(&format!("watching {}{from}", plain(&args.filter, 200)));
     let mut event = String::new();
-    while let Some(line) = answer.line()? {
+    while let Some(line) = events.line()? {
         if let Some(name) = line.strip_prefix("event: ") {
             name.clone_into(&mut event);
         } else if let Some(data) = line.strip_prefix("data: ") {
@@ -62,7 +62,7 @@ pub fn watch(args: &WatchArgs) -> anyhow::Result<ExitCode> {
             if args.json {
                 show_json(data)?;
             } else {
-                show(&shown(&event, data, Screen::stdout())?)?;
+                show(&shown(&event, data, TerminalSize::stdout())?)?;
             }
         }
     }
@@ -78,7 +78,7 @@ pub(crate) fn payload(text: Option<&str>, hex: Option<&str>) -> String {
     }
 }
 
-fn shown(event: &str, data: &str, screen: Option<Screen>) -> anyhow::Result<String> {
+fn shown(event: &str, data: &str, screen: Option<TerminalSize>) -> anyhow::Result<String> {
     if event == "skipped" {
         let skipped: Value = serde_json::from_str(data)?;
         return Ok(format!("skipped: {}\n", skipped["skipped"]));

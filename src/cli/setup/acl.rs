@@ -7,8 +7,8 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use tidegate_access::explain::{AclQuery, Explanation, LoginObstacle, explain, unusable_rules};
-use tidegate_access::roles::Operators;
-use tidegate_access::{Action, Rights, RuleSet};
+use tidegate_access::roles::WebUiUsers;
+use tidegate_access::{AclAction, Rights, RuleSet};
 use tidegate_settings::Settings;
 
 use crate::{EXIT_FAILURE, SettingsArgs};
@@ -58,58 +58,58 @@ enum ActionArg {
 pub fn acl(args: &AclArgs) -> anyhow::Result<ExitCode> {
     let AclCommand::Explain(args) = &args.what;
     let settings = args.settings.found_or_installed().load()?.settings;
-    let (explanation, notes) = answer(args, &settings)?;
+    let (explanation, hints) = evaluate(args, &settings)?;
     let code = if explanation.allowed { 0 } else { EXIT_FAILURE };
     if args.json {
-        let answer = json!({
+        let document = json!({
             "allowed": explanation.allowed,
             "rule": explanation.place,
             "text": explanation.text,
-            "notes": notes,
+            "notes": hints,
         });
-        crate::output::show_json(&serde_json::to_string_pretty(&answer)?)?;
+        crate::output::show_json(&serde_json::to_string_pretty(&document)?)?;
     } else {
-        let notes: String = notes.iter().map(|note| format!("  note: {note}\n")).collect();
-        crate::output::show(&(explanation.text + &notes))?;
+        let hints: String = hints.iter().map(|hint| format!("  note: {hint}\n")).collect();
+        crate::output::show(&(explanation.text + &hints))?;
     }
     Ok(ExitCode::from(code))
 }
 
-fn answer(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanation, Vec<String>)> {
+fn evaluate(args: &ExplainArgs, settings: &Settings) -> anyhow::Result<(Explanation, Vec<String>)> {
     let user = (args.user != "-").then_some(args.user.as_str());
     let query = AclQuery {
         user,
         client: &args.client,
         action: match args.action {
-            ActionArg::Read => Action::Read,
-            ActionArg::Write => Action::Write,
-            ActionArg::Subscribe => Action::Subscribe,
+            ActionArg::Read => AclAction::Read,
+            ActionArg::Write => AclAction::Write,
+            ActionArg::Subscribe => AclAction::Subscribe,
         },
         topic: &args.topic,
     };
-    if query.action != Action::Subscribe && query.topic.contains(['+', '#']) {
+    if query.action != AclAction::Subscribe && query.topic.contains(['+', '#']) {
         bail!(
             "denied whatever the rules say: \"{}\" contains a wildcard; ask for one topic, or with \"subscribe\"",
             query.topic
         );
     }
     let file = settings.access.rules()?;
-    let mut notes = Vec::new();
+    let mut hints = Vec::new();
     if file.is_none() {
-        notes.push("there is no access.acl_file, so no ACL restricts clients".to_owned());
+        hints.push("there is no access.acl_file, so no ACL restricts clients".to_owned());
     }
     let rules = file.unwrap_or_else(|| Arc::new(RuleSet::empty("", true)));
     // Add a hint on login obstacles only if the password file is readable: the ACL's verdict does not need it.
     if let Some(user) = user
         && let Ok(access) = settings.read_access()
-        && let Some(obstacle) = LoginObstacle::find(&Operators::of(&access), user)
+        && let Some(obstacle) = LoginObstacle::find(&WebUiUsers::of(&access), user)
     {
-        notes.push(obstacle.text().to_owned());
+        hints.push(obstacle.text().to_owned());
     }
     let listener = args.listener.as_deref();
-    notes.extend(unusable_rules(&rules, user, &args.client, listener));
+    hints.extend(unusable_rules(&rules, user, &args.client, listener));
     let rights = Rights::at_listener(&rules, user, &args.client, None, listener);
     let explanation = explain(&rights, &query, &settings.limits)
         .with_context(|| format!("denied whatever the rules say: \"{}\"", args.topic))?;
-    Ok((explanation, notes))
+    Ok((explanation, hints))
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use tidegate_settings::{Loaded, Settings};
+use tidegate_settings::{LoadedConfig, Settings};
 
-use super::service::Unit;
+use super::service::SystemdUnit;
 
-pub(super) fn warnings(loaded: &Loaded, unit: &Unit) -> Vec<String> {
+pub(super) fn warnings(loaded: &LoadedConfig, unit: &SystemdUnit) -> Vec<String> {
     let mut files = named_files(&loaded.settings);
     // Add the configuration files only if the unit starts them: any other may be a draft, not yet installed.
     if loaded.files.first().is_some_and(|main| unit.starts(main)) {

@@ -1,30 +1,30 @@
 //! The lines of `tidegate check` about what a configuration brings about. They are no mistakes, but its author
 //! should know them.
 
-use tidegate_settings::{Loaded, QueueInEffect};
+use tidegate_settings::{LoadedConfig, QueueInEffect};
 
 /// The longest name of a queue with which the others are aligned.
 const ALIGNED_CHARS_MAX: usize = 24;
 
-pub(super) struct InEffect {
+pub(super) struct LimitsInEffect {
     queues: Vec<QueueInEffect>,
     name_width: usize,
-    notes: Vec<String>,
+    notices: Vec<String>,
 }
 
-impl InEffect {
-    pub(super) fn of(loaded: &Loaded) -> Self {
+impl LimitsInEffect {
+    pub(super) fn of(loaded: &LoadedConfig) -> Self {
         let queues = loaded.queues_in_effect();
         let widths = queues.iter().map(|queue| queue.name.chars().count());
         let name_width = widths.filter(|width| *width <= ALIGNED_CHARS_MAX).max().unwrap_or(0);
-        let notes = [loaded.age_notes(), super::bridge::late_wills(&loaded.settings.bridges)].concat();
-        Self { queues, name_width, notes }
+        let notices = [loaded.age_notices(), super::bridge::late_wills(&loaded.settings.bridges)].concat();
+        Self { queues, name_width, notices }
     }
 
     /// The lines for a terminal.
     pub(super) fn summary(&self) -> String {
-        let notes = self.notes.iter().map(|note| format!("note      {note}\n"));
-        self.queues.iter().map(|queue| self.line(queue)).chain(notes).collect()
+        let notices = self.notices.iter().map(|notice| format!("note      {notice}\n"));
+        self.queues.iter().map(|queue| self.line(queue)).chain(notices).collect()
     }
 
     /// The same as TOML comments, with the source of each limit.
@@ -38,7 +38,7 @@ impl InEffect {
             text.extend(queue.sources.iter().map(|source| format!("#             {source}\n")));
         }
 
-        text.extend(self.notes.iter().map(|note| format!("\n# Note: {note}.\n")));
+        text.extend(self.notices.iter().map(|notice| format!("\n# Note: {notice}.\n")));
         text
     }
 

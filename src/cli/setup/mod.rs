@@ -5,22 +5,22 @@ pub(crate) mod bridge;
 mod budget;
 pub(crate) mod cert;
 pub(crate) mod check;
-mod doubts;
 mod hidden_files;
 mod in_effect;
 pub(crate) mod init;
+mod lints;
 pub(crate) mod passwd;
 mod restrictions;
 pub(crate) mod service;
 mod topic;
 
-use tidegate_settings::{Environment, Loaded, SettingsError};
+use tidegate_settings::{Environment, LoadedConfig, SettingsError};
 
 use crate::SettingsArgs;
 use crate::output::complain;
 
 /// Loads the configuration that `--config` names, or else the one that `lookup` finds.
-fn load(args: &SettingsArgs) -> Result<Loaded, SettingsError> {
+fn load(args: &SettingsArgs) -> Result<LoadedConfig, SettingsError> {
     args.found(&Environment::of_this_process()).load()
 }
 

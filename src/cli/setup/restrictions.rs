@@ -1,8 +1,8 @@
 //! The lines of `check` about whom a valid configuration keeps out, although none of its lines says so.
 //! They are no warnings, since each is usually meant.
 
-use tidegate_access::policy::Access;
-use tidegate_access::roles::Operators;
+use tidegate_access::policy::AccessConfig;
+use tidegate_access::roles::WebUiUsers;
 use tidegate_model::text::name;
 use tidegate_settings::Settings;
 
@@ -10,11 +10,11 @@ use tidegate_settings::Settings;
 const NAMED_MAX: usize = 5;
 
 /// One line for each restriction, behind `prefix`.
-pub(super) fn lines(settings: &Settings, access: &Access, prefix: &str) -> String {
+pub(super) fn lines(settings: &Settings, access: &AccessConfig, prefix: &str) -> String {
     let mut found = Vec::new();
 
     let viewers: Vec<_> =
-        Operators::of(access).only_viewers().iter().map(|user| name(user).to_string()).collect();
+        WebUiUsers::of(access).only_viewers().iter().map(|user| name(user).to_string()).collect();
     found.extend(listed(&viewers).map(|users| format!("viewers without MQTT and STOMP: {users}")));
 
     if let Some(rules) = &access.rules.rules {

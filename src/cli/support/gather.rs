@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use tidegate_admin::client;
 use tidegate_admin::request::clients::KNOWN_USERS_ONLY;
-use tidegate_admin::routes::log::Lines;
+use tidegate_admin::routes::log::LogResponse;
 
 use crate::SettingsArgs;
 use crate::remote::log::written;
@@ -18,21 +18,21 @@ const LOG_LINES: &str = "2000";
 
 /// A file of the bundle.
 #[derive(Clone, Debug)]
-pub struct Part {
+pub struct BundleFile {
     pub name: &'static str,
     /// A description for the user who reviews the bundle.
-    pub about: &'static str,
+    pub description: &'static str,
     pub text: String,
 }
 
-pub fn all(settings: &SettingsArgs) -> Vec<Part> {
+pub fn all(settings: &SettingsArgs) -> Vec<BundleFile> {
     let socket = settings.load().map(|loaded| loaded.settings.admin.socket);
     let socket = socket.or_else(|error| settings.socket_despite_mistakes().ok_or_else(|| error.to_string()));
     let get = |path: &str| match &socket {
         Ok(socket) => client::get(socket, path).unwrap_or_else(|error| error.to_string()),
         Err(error) => error.clone(),
     };
-    let part = |name, about, text| Part { name, about, text };
+    let part = |name, description, text| BundleFile { name, description, text };
     vec![
         part("overview.json", "health and problems", get("/api/v1/overview")),
         part("status.json", "all status figures", get("/status")),
@@ -51,10 +51,10 @@ pub fn all(settings: &SettingsArgs) -> Vec<Part> {
 }
 
 /// Formats the log. A response that is not a log is kept as it is.
-fn log(answer: &str) -> String {
-    match serde_json::from_str::<Lines>(answer) {
+fn log(response: &str) -> String {
+    match serde_json::from_str::<LogResponse>(response) {
         Ok(found) => found.lines.iter().map(|line| written(line) + "\n").collect(),
-        Err(_) => answer.to_owned(),
+        Err(_) => response.to_owned(),
     }
 }
 
@@ -67,20 +67,20 @@ pub fn check(settings: &SettingsArgs) -> String {
     command.arg("check").args(settings.arguments());
     match command.stdin(Stdio::null()).output() {
         Ok(output) => {
-            let told = String::from_utf8_lossy(&output.stderr);
-            let told: String = told.lines().map(|line| format!("# {line}\n")).collect();
-            String::from_utf8_lossy(&output.stdout).into_owned() + &told
+            let errors = String::from_utf8_lossy(&output.stderr);
+            let errors: String = errors.lines().map(|line| format!("# {line}\n")).collect();
+            String::from_utf8_lossy(&output.stdout).into_owned() + &errors
         }
         Err(error) => format!("# this program cannot be run: {error}\n"),
     }
 }
 
 fn run(program: &str, arguments: &[&str]) -> String {
-    said(Command::new(program).args(arguments))
+    output_of(Command::new(program).args(arguments))
 }
 
 /// Standard output and standard error of a command.
-fn said(command: &mut Command) -> String {
+fn output_of(command: &mut Command) -> String {
     match command.stdin(Stdio::null()).output() {
         Ok(output) => {
             [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat()

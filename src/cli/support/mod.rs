@@ -26,7 +26,7 @@ use tidegate_model::text::instant;
 
 use crate::{SettingsArgs, say, text};
 use censor::Censor;
-use gather::Part;
+use gather::BundleFile;
 
 /// The size to which a text of the bundle is cut. JSON is never cut: the gateway bounds its lists.
 const PART_BYTES_MAX: usize = 150 << 10;
@@ -78,8 +78,8 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let file = args.file.clone().unwrap_or_else(|| name(now));
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
-    let mut told = String::new();
-    for Part { name, about, text } in gather::all(&settings) {
+    let mut listing = String::new();
+    for BundleFile { name, description, text } in gather::all(&settings) {
         let (clean, most) = match name {
             gather::JOURNAL => (censor.clean(&censor::without_unknown_users(&text)), JOURNAL_BYTES_MAX),
             _ if name.ends_with(".json") => (censor.clean_json(&text), usize::MAX),
@@ -91,7 +91,7 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
             format!("tidegate-support/{name}"),
             shown.as_bytes(),
         )?;
-        let _ = writeln!(told, "  {name:<14} {:>10}  {about}", bytes(shown.len() as u64));
+        let _ = writeln!(listing, "  {name:<14} {:>10}  {description}", bytes(shown.len() as u64));
     }
     let packed = archive.into_inner()?.finish()?;
     if file.as_os_str() == OUTPUT {
@@ -100,7 +100,7 @@ pub fn support(args: &SupportArgs) -> anyhow::Result<ExitCode> {
     }
     write(&file, &packed).with_context(|| format!("{} cannot be written", file.display()))?;
     crate::output::show(&format!(
-        "{} ({}) holds:\n{told}{}",
+        "{} ({}) holds:\n{listing}{}",
         file.display(),
         bytes(packed.len() as u64),
         text::wrapped("It contains client IDs, topics and addresses, but no payloads, passwords or keys.", 0)

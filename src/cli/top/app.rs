@@ -1,15 +1,15 @@
 //! What keys do, and the lines of the screen.
 
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::counted;
 use tidegate_model::text::table::cut;
 use tidegate_model::text::wrap::{fitted, hanging};
 
 use super::header;
-use super::screen::{List, Snapshot, SnapshotQuery};
+use super::screen::{GatewaySnapshot, SnapshotQuery, ViewEntries};
 use super::table::{Row, fit, line, sort};
-use super::terminal::{Key, Line, Style};
-use super::views::{View, action, details, rows};
+use super::terminal::{Key, LineStyle, ScreenLine};
+use super::views::{TopView, action, details, rows};
 
 /// Longest search text in characters.
 const FIND_CHARS_MAX: usize = 60;
@@ -33,7 +33,7 @@ pub enum TopAction {
 
 /// What the details view shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Subject {
+pub enum DetailsSubject {
     /// A finished text, which needs no request to the gateway.
     Known(String),
     Client(String),
@@ -42,13 +42,13 @@ pub enum Subject {
 
 /// What the main loop must do after a key press.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum KeyOutcome {
     Redraw,
     /// Fetch a new snapshot now.
     Refresh,
     Quit,
     /// Fetch and show the details of a row.
-    Details(Subject),
+    Details(DetailsSubject),
     /// Execute an action that the user has confirmed.
     Do(TopAction),
 }
@@ -66,22 +66,22 @@ enum Mode {
 }
 
 #[derive(Debug, Default)]
-pub struct App {
-    view: View,
-    /// Index into [`View::sorts`].
+pub struct TopUiState {
+    view: TopView,
+    /// Index into [`TopView::sorts`].
     sort: usize,
     find: String,
     /// The subject of the selected row, so that the selection survives sorting. `None` selects the first row.
     chosen: Option<String>,
     is_paused: bool,
     mode: Mode,
-    note: String,
-    snapshot: Snapshot,
+    notice: String,
+    snapshot: GatewaySnapshot,
 }
 
-impl App {
+impl TopUiState {
     /// Shows `view` first.
-    pub fn new(view: View) -> Self {
+    pub fn new(view: TopView) -> Self {
         Self { view, ..Self::default() }
     }
 
@@ -106,40 +106,40 @@ impl App {
     }
 
     /// Replaces the displayed snapshot.
-    pub fn take(&mut self, snapshot: Snapshot) {
+    pub fn set_snapshot(&mut self, snapshot: GatewaySnapshot) {
         self.snapshot = snapshot;
     }
 
     /// Shows a notice below the list until the next key.
-    pub fn note(&mut self, text: String) {
-        self.note = text;
+    pub fn show_notice(&mut self, text: String) {
+        self.notice = text;
     }
 
     /// Shows a text in place of the list.
-    pub fn read(&mut self, text: &str) {
-        self.note.clear();
+    pub fn show_details(&mut self, text: &str) {
+        self.notice.clear();
         self.mode = Mode::Reading(text.to_owned());
     }
 
     /// Handles a key press.
-    pub fn press(&mut self, key: Key) -> Step {
+    pub fn press(&mut self, key: Key) -> KeyOutcome {
         if key == Key::Stop {
-            return Step::Quit;
+            return KeyOutcome::Quit;
         }
-        self.note.clear();
+        self.notice.clear();
         match std::mem::take(&mut self.mode) {
             Mode::List => self.press_in_list(key),
-            Mode::Reading(_) => Step::Redraw,
-            Mode::Confirming(action, _) if matches!(key, Key::Char('y' | 'Y')) => Step::Do(action),
+            Mode::Reading(_) => KeyOutcome::Redraw,
+            Mode::Confirming(action, _) if matches!(key, Key::Char('y' | 'Y')) => KeyOutcome::Do(action),
             Mode::Confirming(..) => {
-                self.note = "Nothing was changed.".to_owned();
-                Step::Redraw
+                self.notice = "Nothing was changed.".to_owned();
+                KeyOutcome::Redraw
             }
             Mode::Finding => self.press_in_find(key),
         }
     }
 
-    fn press_in_find(&mut self, key: Key) -> Step {
+    fn press_in_find(&mut self, key: Key) -> KeyOutcome {
         self.mode = Mode::Finding;
         match key {
             Key::Char(c) if self.find.chars().count() < FIND_CHARS_MAX => self.find.push(c),
@@ -149,15 +149,15 @@ impl App {
                 self.mode = Mode::List;
                 self.find = String::new();
             }
-            _ => return Step::Redraw,
+            _ => return KeyOutcome::Redraw,
         }
         self.chosen = None;
-        Step::Refresh
+        KeyOutcome::Refresh
     }
 
-    fn press_in_list(&mut self, key: Key) -> Step {
+    fn press_in_list(&mut self, key: Key) -> KeyOutcome {
         match key {
-            Key::Char('q') => return Step::Quit,
+            Key::Char('q') => return KeyOutcome::Quit,
             Key::Char('p') => self.is_paused = !self.is_paused,
             Key::Char('/') => {
                 self.mode = Mode::Finding;
@@ -165,28 +165,28 @@ impl App {
             }
             Key::Char('s') => {
                 self.sort = (self.sort + 1) % self.view.sorts().len();
-                self.note = format!("Sorted by {}.", self.view.columns()[self.column()].name);
-                return Step::Refresh;
+                self.notice = format!("Sorted by {}.", self.view.columns()[self.column()].name);
+                return KeyOutcome::Refresh;
             }
             Key::Char(digit @ '1'..='5') => {
-                self.view = View::ALL[digit as usize - '1' as usize];
+                self.view = TopView::ALL[digit as usize - '1' as usize];
                 self.sort = 0;
                 self.chosen = None;
                 self.find = String::new();
-                self.snapshot.list = List::Links;
-                return Step::Refresh;
+                self.snapshot.list = ViewEntries::Links;
+                return KeyOutcome::Refresh;
             }
             Key::Up | Key::Char('k') => self.choose(|place| place.saturating_sub(1)),
             Key::Down | Key::Char('j') => self.choose(|place| place + 1),
             Key::Escape => self.find.clear(),
             Key::Enter => {
                 let subject = self.subject().map(|subject| details(&self.snapshot, &subject));
-                return subject.map_or(Step::Redraw, Step::Details);
+                return subject.map_or(KeyOutcome::Redraw, KeyOutcome::Details);
             }
             Key::Char(key @ ('d' | 'r')) => self.confirm(key),
             _ => {}
         }
-        Step::Redraw
+        KeyOutcome::Redraw
     }
 
     fn confirm(&mut self, key: char) {
@@ -194,7 +194,7 @@ impl App {
         match found {
             Some((action, question)) => self.mode = Mode::Confirming(action, question),
             None if key == 'd' => {
-                self.note = "Select a client first: press 1, then use the arrow keys.".to_owned()
+                self.notice = "Select a client first: press 1, then use the arrow keys.".to_owned()
             }
             None => {}
         }
@@ -221,11 +221,11 @@ impl App {
     fn has_list(&self) -> bool {
         matches!(
             (self.view, &self.snapshot.list),
-            (View::Devices, List::Devices(_))
-                | (View::Queues, List::Queues(_))
-                | (View::Topics, List::Topics(Some(_)))
-                | (View::Refused, List::Refused(_))
-                | (View::Links, List::Links)
+            (TopView::Devices, ViewEntries::Devices(_))
+                | (TopView::Queues, ViewEntries::Queues(_))
+                | (TopView::Topics, ViewEntries::Topics(Some(_)))
+                | (TopView::Refused, ViewEntries::Rejected(_))
+                | (TopView::Links, ViewEntries::Links)
         )
     }
 
@@ -236,7 +236,7 @@ impl App {
         let find = self.find.to_lowercase();
         let mut rows = rows(&self.snapshot);
         // Filter by the search text, except clients: the gateway has filtered those, by user name too.
-        if self.view != View::Devices {
+        if self.view != TopView::Devices {
             rows.retain(|row| row.subject.to_lowercase().contains(&find));
         }
         sort(&mut rows, self.column());
@@ -256,38 +256,39 @@ impl App {
     }
 
     /// The content of a screen that is `columns` wide and `lines` high.
-    pub fn screen(&self, columns: usize, lines: usize) -> Vec<Line> {
-        let plain = |text: String| Line { text: cut(&text, columns), style: Style::Plain };
+    pub fn screen(&self, columns: usize, lines: usize) -> Vec<ScreenLine> {
+        let plain = |text: String| ScreenLine { text: cut(&text, columns), style: LineStyle::Plain };
         if let Mode::Reading(text) = &self.mode {
-            let mut shown: Vec<Line> = fitted(text, columns)
+            let mut shown: Vec<ScreenLine> = fitted(text, columns)
                 .lines()
                 .take(lines.saturating_sub(2))
                 .map(str::to_owned)
                 .map(plain)
                 .collect();
-            shown.extend([Line::default(), plain("Press any key to go back.".to_owned())]);
+            shown.extend([ScreenLine::default(), plain("Press any key to go back.".to_owned())]);
             shown.truncate(lines);
             return shown;
         }
         // Limit the header's lines, so that a small terminal still shows one row of the list.
         let header_max = lines.saturating_sub(OTHER_LINES + 1).max(1);
-        let mut screen: Vec<Line> = self.header(columns).into_iter().take(header_max).map(plain).collect();
+        let mut screen: Vec<ScreenLine> =
+            self.header(columns).into_iter().take(header_max).map(plain).collect();
         let rows_max = lines.saturating_sub(screen.len() + OTHER_LINES).max(1);
-        screen.extend([Line::default(), plain(self.tabs())]);
+        screen.extend([ScreenLine::default(), plain(self.tabs())]);
         screen.extend(self.list(columns, rows_max, rows_max));
-        let bottom = Line { text: cut(&self.bottom(), columns), style: Style::Plain };
+        let bottom = ScreenLine { text: cut(&self.bottom(), columns), style: LineStyle::Plain };
         screen.truncate(lines.saturating_sub(2));
-        screen.resize(lines.saturating_sub(1), Line::default());
+        screen.resize(lines.saturating_sub(1), ScreenLine::default());
         screen.push(bottom);
         screen
     }
 
     fn bottom(&self) -> String {
-        let keys = if self.view == View::Links { LINK_KEYS } else { KEYS };
+        let keys = if self.view == TopView::Links { LINK_KEYS } else { KEYS };
         match &self.mode {
             Mode::Confirming(_, question) => format!("{question} y/n"),
             Mode::Finding => format!("Find: {}_  Enter applies, Escape cancels", self.find),
-            _ if !self.note.is_empty() => plain(&self.note, 400).into(),
+            _ if !self.notice.is_empty() => plain(&self.notice, 400).into(),
             _ if self.is_paused => format!("PAUSED  {keys}"),
             _ if !self.find.is_empty() => format!("Filter: \"{}\". Escape shows all.", self.find),
             _ => keys.to_owned(),
@@ -295,7 +296,7 @@ impl App {
     }
 
     fn tabs(&self) -> String {
-        let tabs = (1..).zip(View::ALL).map(|(key, view)| match view == self.view {
+        let tabs = (1..).zip(TopView::ALL).map(|(key, view)| match view == self.view {
             true => format!("[{key} {}]", view.title()),
             false => format!(" {key} {} ", view.title()),
         });
@@ -304,29 +305,35 @@ impl App {
 
     /// The headings and up to `rows_max` rows, scrolled so that the selected row and its warning end within
     /// `lines_max`.
-    fn list(&self, width: usize, rows_max: usize, lines_max: usize) -> Vec<Line> {
+    fn list(&self, width: usize, rows_max: usize, lines_max: usize) -> Vec<ScreenLine> {
         let columns = self.view.columns();
         let fitting = fit(columns, width);
         let head = line(columns, &fitting, |at| columns[at].name);
-        let mut lines = vec![Line { text: head, style: Style::Bold }];
+        let mut lines = vec![ScreenLine { text: head, style: LineStyle::Bold }];
         let rows = self.rows();
         if rows.is_empty() {
             let text = if self.has_list() { self.view.nothing() } else { "Loading..." };
-            lines.push(Line { text: cut(text, width), style: Style::Plain });
+            lines.push(ScreenLine { text: cut(text, width), style: LineStyle::Plain });
         }
         let chosen = self.place(&rows);
-        let remark = |row: &Row| match &row.remark {
+        let warning = |row: &Row| match &row.warning {
             Some(text) => hanging(&format!("  {text}"), "  ", width),
             None => String::new(),
         };
-        let height = |rows: &[Row]| rows.iter().map(|row| 1 + remark(row).lines().count()).sum::<usize>();
+        let height = |rows: &[Row]| rows.iter().map(|row| 1 + warning(row).lines().count()).sum::<usize>();
         let first = (0..chosen).find(|first| height(&rows[*first..=chosen]) <= lines_max).unwrap_or(chosen);
         for (at, row) in rows.iter().enumerate().skip(first).take(rows_max) {
             debug_assert!(row.cells.len() == columns.len(), "a row has one cell for each column of its view");
             let text = line(columns, &fitting, |at| &row.cells[at].text);
-            lines.push(Line { text, style: if at == chosen { Style::Reverse } else { Style::Plain } });
-            lines
-                .extend(remark(row).lines().map(|text| Line { text: cut(text, width), style: Style::Plain }));
+            lines.push(ScreenLine {
+                text,
+                style: if at == chosen { LineStyle::Reverse } else { LineStyle::Plain },
+            });
+            lines.extend(
+                warning(row)
+                    .lines()
+                    .map(|text| ScreenLine { text: cut(text, width), style: LineStyle::Plain }),
+            );
         }
         lines
     }

@@ -3,12 +3,12 @@
 use tidegate_admin::Overview;
 use tidegate_admin::report::overview::losses_in_words;
 use tidegate_admin::report::table::bytes;
-use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::rejections::text::{grouped, plain};
 use tidegate_model::text::table::cut_middle;
 use tidegate_model::text::wrap::hanging;
 use tidegate_model::text::{counted, span, time_of_day};
 
-use super::screen::{Rates, Snapshot};
+use super::screen::{GatewayRates, GatewaySnapshot};
 use super::table::rate;
 
 /// A longer name of the gateway or a bridge is shortened in its middle.
@@ -16,7 +16,7 @@ const NAME_COLUMNS_MAX: usize = 16;
 
 /// The lines for a screen of `columns`. Only another version and the losses take several.
 pub(super) fn lines(
-    Snapshot { overview, rates, other_version, .. }: &Snapshot,
+    GatewaySnapshot { overview, rates, other_version, .. }: &GatewaySnapshot,
     columns: usize,
 ) -> Vec<String> {
     let mut lines = vec![state(overview), figures(overview), self::rates(rates.as_ref(), overview)];
@@ -64,7 +64,7 @@ fn figures(overview: &Overview) -> String {
     ])
 }
 
-fn rates(rates: Option<&Rates>, overview: &Overview) -> String {
+fn rates(rates: Option<&GatewayRates>, overview: &Overview) -> String {
     let Some(rates) = rates else { return "measuring rates".to_owned() };
     let out = if overview.links.is_empty() { "delivered" } else { "forwarded" };
     let growth = Some(rates.waiting).filter(|growth| growth.abs() >= 0.05);

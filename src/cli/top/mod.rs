@@ -25,15 +25,15 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::advice::Advice;
-use crate::output::{Screen, show};
+use crate::advice::AdviceFormatter;
+use crate::output::{TerminalSize, show};
 use crate::remote::local::LocalArgs;
 use crate::remote::via_upstream::{AdminClient, RemoteArgs};
-use app::{App, Step};
-use screen::Source;
+use app::{KeyOutcome, TopUiState};
+use screen::SnapshotFetcher;
 use terminal::Terminal;
-use views::View;
-use worker::{TopRequest, TopResponse, Worker};
+use views::TopView;
+use worker::{RequestWorker, TopRequest, TopResponse};
 
 /// Time between two snapshots.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ pub struct TopArgs {
     once: bool,
     /// The view to start with.
     #[arg(long, value_enum, default_value_t)]
-    view: View,
+    view: TopView,
     #[command(flatten)]
     local: LocalArgs,
     #[command(flatten)]
@@ -70,37 +70,42 @@ pub fn top(args: &TopArgs) -> anyhow::Result<ExitCode> {
     let admin = args.remote.reach(&args.local.settings())?;
     let every =
         if matches!(admin, AdminClient::Local(_)) { REFRESH_INTERVAL } else { REMOTE_REFRESH_INTERVAL };
-    let advice = Advice::new(&args.local.settings(), &admin);
-    let mut source = Source::new(admin, advice);
-    let mut app = App::new(args.view);
+    let advice = AdviceFormatter::new(&args.local.settings(), &admin);
+    let mut source = SnapshotFetcher::new(admin, advice);
+    let mut app = TopUiState::new(args.view);
     // Fetch the first snapshot now, so that the command fails before raw mode if no gateway runs.
-    app.take(source.snapshot(&app.query(ONCE_ROWS))?);
+    app.set_snapshot(source.snapshot(&app.query(ONCE_ROWS))?);
     if args.once || !terminal::is_interactive() {
         std::thread::sleep(ONCE_INTERVAL);
-        app.take(source.snapshot(&app.query(ONCE_ROWS))?);
+        app.set_snapshot(source.snapshot(&app.query(ONCE_ROWS))?);
         // Reserve 5 lines: two for wrapped figures, an empty one, the headings and the count of further rows.
-        let room = |screen: Screen| screen.lines.saturating_sub(app.header(screen.columns).len() + 5);
-        let rows = Screen::stdout().map_or(ONCE_ROWS, |screen| room(screen).clamp(1, ONCE_ROWS));
+        let room = |screen: TerminalSize| screen.lines.saturating_sub(app.header(screen.columns).len() + 5);
+        let rows = TerminalSize::stdout().map_or(ONCE_ROWS, |screen| room(screen).clamp(1, ONCE_ROWS));
         show(&app.once(rows))?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut terminal = Terminal::open()?;
-    run(&mut terminal, Worker::start(source), &mut app, every)?;
+    run(&mut terminal, RequestWorker::start(source), &mut app, every)?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn run(terminal: &mut Terminal, mut worker: Worker, app: &mut App, every: Duration) -> anyhow::Result<()> {
+fn run(
+    terminal: &mut Terminal,
+    mut worker: RequestWorker,
+    app: &mut TopUiState,
+    every: Duration,
+) -> anyhow::Result<()> {
     let mut next = Instant::now() + every;
     loop {
         while let Some(response) = worker.response() {
             match response {
-                TopResponse::Refresh(Ok(snapshot)) => app.take(*snapshot),
+                TopResponse::Refresh(Ok(snapshot)) => app.set_snapshot(*snapshot),
                 TopResponse::Refresh(Err(error)) => {
-                    app.note(format!("No response from the gateway: {error}"))
+                    app.show_notice(format!("No response from the gateway: {error}"))
                 }
-                TopResponse::Details(text) => app.read(&text),
-                TopResponse::Done(said) => {
-                    app.note(said);
+                TopResponse::Details(text) => app.show_details(&text),
+                TopResponse::Done(message) => {
+                    app.show_notice(message);
                     next = Instant::now();
                 }
             }
@@ -115,18 +120,18 @@ fn run(terminal: &mut Terminal, mut worker: Worker, app: &mut App, every: Durati
         let wait = next.saturating_duration_since(Instant::now()).clamp(POLL_INTERVAL, longest);
         for key in terminal.keys(wait)? {
             let request = match app.press(key) {
-                Step::Redraw => continue,
-                Step::Refresh => {
+                KeyOutcome::Redraw => continue,
+                KeyOutcome::Refresh => {
                     next = Instant::now();
                     continue;
                 }
-                Step::Quit => return Ok(()),
-                Step::Details(subject) => TopRequest::Details(subject),
-                Step::Do(action) => TopRequest::Do(action),
+                KeyOutcome::Quit => return Ok(()),
+                KeyOutcome::Details(subject) => TopRequest::Details(subject),
+                KeyOutcome::Do(action) => TopRequest::Do(action),
             };
-            app.note("Waiting for the gateway...".to_owned());
+            app.show_notice("Waiting for the gateway...".to_owned());
             if !worker.send(request) {
-                app.note("The gateway has not responded yet: try again in a moment.".to_owned());
+                app.show_notice("The gateway has not responded yet: try again in a moment.".to_owned());
             }
         }
         if terminal.is_stopped() {

@@ -11,18 +11,18 @@ use tidegate_admin::Overview;
 use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::fleet::fit::omitted;
 use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueView};
-use tidegate_admin::report::refused::Refused;
-use tidegate_admin::request::clients::{Client, ClientEnvelope, ClientResponse};
-use tidegate_admin::request::messages::{Topic, Topics};
-use tidegate_model::refusals::text::plain;
+use tidegate_admin::report::rejections::RejectionView;
+use tidegate_admin::request::clients::{ClientEnvelope, ClientResponse, ClientSummary};
+use tidegate_admin::request::messages::{TopicTraffic, TopicsResponse};
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::url::encode_segment;
 
-use super::app::{Subject, TopAction};
-use super::views::View;
-use crate::advice::Advice;
+use super::app::{DetailsSubject, TopAction};
+use super::views::TopView;
+use crate::advice::AdviceFormatter;
 use crate::remote::decode;
 use crate::remote::queue::list;
-use crate::remote::versions::Version;
+use crate::remote::versions::GatewayVersion;
 use crate::remote::via_upstream::AdminClient;
 use crate::remote::why;
 use crate::text::counted;
@@ -35,7 +35,7 @@ const QUEUES_MAX: usize = 200;
 /// What a snapshot must contain.
 #[derive(Clone, Debug)]
 pub struct SnapshotQuery {
-    pub view: View,
+    pub view: TopView,
     /// The order of the clients, as the `sort` parameter of the HTTP API.
     pub sort: &'static str,
     /// The search text that clients must match.
@@ -45,35 +45,35 @@ pub struct SnapshotQuery {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Snapshot {
+pub struct GatewaySnapshot {
     pub overview: Overview,
     /// `None` in the first snapshot.
-    pub rates: Option<Rates>,
-    pub list: List,
+    pub rates: Option<GatewayRates>,
+    pub list: ViewEntries,
     /// The entries of the list that the gateway has not sent.
     pub unlisted: u64,
     /// How commands reach this gateway.
-    pub advice: Advice,
+    pub advice: AdviceFormatter,
     /// The line on a gateway of another version than this command.
     pub other_version: Option<String>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub enum List {
+pub enum ViewEntries {
     /// The bridges, whose data is in the snapshot's overview.
     #[default]
     Links,
-    Devices(Vec<Client>),
+    Devices(Vec<ClientSummary>),
     Queues(Vec<QueueView>),
     /// Topics; `None`: counting has just begun.
-    Topics(Option<Vec<Topic>>),
+    Topics(Option<Vec<TopicTraffic>>),
     /// The recently rejected clients.
-    Refused(Vec<Refused>),
+    Rejected(Vec<RejectionView>),
 }
 
 /// Changes per second over the last samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Rates {
+pub struct GatewayRates {
     /// The time that all the rates span.
     pub seconds: f64,
     /// Messages from clients.
@@ -104,7 +104,7 @@ pub(crate) struct RateWindow(Deque<Sample, SAMPLES_MAX>);
 
 impl RateWindow {
     /// Adds a sample and returns the rates since the oldest one; `None` until there are two.
-    pub(crate) fn rates(&mut self, overview: &Overview) -> Option<Rates> {
+    pub(crate) fn rates(&mut self, overview: &Overview) -> Option<GatewayRates> {
         let forwarded = overview.bridges.iter().map(|bridge| bridge.ledger.forwarded()).sum();
         let now = Sample {
             at: overview.now,
@@ -128,7 +128,7 @@ impl RateWindow {
         let oldest = oldest?;
         let seconds = (now.at - oldest.at) as f64 / 1000.0;
         let per_s = |(now, then): (u64, u64)| (now as f64 - then as f64) / seconds;
-        Some(Rates {
+        Some(GatewayRates {
             seconds,
             received: per_s((now.received, oldest.received)),
             sent: per_s((now.sent, oldest.sent)),
@@ -165,15 +165,15 @@ impl QueueCounters {
 }
 
 #[derive(Debug)]
-pub struct Source {
+pub struct SnapshotFetcher {
     admin: AdminClient,
-    advice: Advice,
+    advice: AdviceFormatter,
     history: RateWindow,
     counted: QueueCounters,
 }
 
-impl Source {
-    pub fn new(admin: AdminClient, advice: Advice) -> Self {
+impl SnapshotFetcher {
+    pub fn new(admin: AdminClient, advice: AdviceFormatter) -> Self {
         Self { admin, advice, history: RateWindow::default(), counted: QueueCounters::default() }
     }
 
@@ -192,11 +192,11 @@ impl Source {
     ///
     /// # Errors
     /// When the gateway does not respond.
-    pub fn snapshot(&mut self, query: &SnapshotQuery) -> anyhow::Result<Snapshot> {
+    pub fn snapshot(&mut self, query: &SnapshotQuery) -> anyhow::Result<GatewaySnapshot> {
         let (overview, unlisted_links) = self.get_list::<Overview>("/api/v1/overview?history=0", "links")?;
         let (list, unlisted) = match query.view {
-            View::Links => (List::Links, unlisted_links),
-            View::Devices => {
+            TopView::Links => (ViewEntries::Links, unlisted_links),
+            TopView::Devices => {
                 let sort = query.sort;
                 let find = encode_segment(&query.find);
                 let limit = query.rows;
@@ -207,32 +207,32 @@ impl Source {
                     anyhow::bail!("unexpected response from the gateway")
                 };
                 let unlisted = total.unwrap_or(0).saturating_sub(clients.len() as u64);
-                (List::Devices(clients), unlisted)
+                (ViewEntries::Devices(clients), unlisted)
             }
             // Fetch fewer queues from a remote gateway, since each refresh crosses its uplink.
-            View::Queues => {
+            TopView::Queues => {
                 let most =
                     if matches!(self.admin, AdminClient::Remote(_)) { QUEUES_SHOWN_MAX } else { QUEUES_MAX };
                 let list::QueueList { mut queues, total, .. } = list::longest(&self.admin, most)?;
                 self.counted.add_rates(&mut queues, overview.now);
                 let unlisted = total.saturating_sub(queues.len() as u64);
-                (List::Queues(queues), unlisted)
+                (ViewEntries::Queues(queues), unlisted)
             }
-            View::Topics => {
-                let (found, unlisted) = self.get_list::<Topics>("/api/v1/topics", "topics")?;
-                (List::Topics(found.topics), unlisted)
+            TopView::Topics => {
+                let (found, unlisted) = self.get_list::<TopicsResponse>("/api/v1/topics", "topics")?;
+                (ViewEntries::Topics(found.topics), unlisted)
             }
-            View::Refused => {
+            TopView::Refused => {
                 let (envelope, unlisted) = self.get_list::<ClientEnvelope>("/api/v1/refused", "refused")?;
-                let ClientResponse::Refused(refused) = envelope.answer else {
+                let ClientResponse::Refused(rejected) = envelope.answer else {
                     anyhow::bail!("unexpected response from the gateway")
                 };
-                (List::Refused(refused), unlisted)
+                (ViewEntries::Rejected(rejected), unlisted)
             }
         };
-        Ok(Snapshot {
+        Ok(GatewaySnapshot {
             rates: self.history.rates(&overview),
-            other_version: Version::of(&overview.gateway).difference(&self.admin),
+            other_version: GatewayVersion::of(&overview.gateway).difference(&self.admin),
             overview,
             list,
             unlisted,
@@ -241,11 +241,11 @@ impl Source {
     }
 
     /// The text of the details view for `subject`, or the error that fetching it gave.
-    pub fn details(&self, subject: &Subject) -> String {
+    pub fn details(&self, subject: &DetailsSubject) -> String {
         let found = match subject {
-            Subject::Known(text) => Ok(text.clone()),
-            Subject::Client(name) => self.client(name),
-            Subject::Queue(name) => self.messages(name),
+            DetailsSubject::Known(text) => Ok(text.clone()),
+            DetailsSubject::Client(name) => self.client(name),
+            DetailsSubject::Queue(name) => self.messages(name),
         };
         found.unwrap_or_else(|error| format!("{error}\n"))
     }
@@ -255,13 +255,13 @@ impl Source {
         let ClientResponse::Client(known) = envelope.answer else {
             anyhow::bail!("unexpected response from the gateway")
         };
-        Ok(why::about(name, &known, &self.advice, envelope.now))
+        Ok(why::describe_client(name, &known, &self.advice, envelope.now))
     }
 
     fn messages(&self, name: &str) -> anyhow::Result<String> {
         let found: Value = self
             .get(&format!("/api/v1/queues/{}/messages?limit=50", encode_segment(name)))
-            .map_err(|error| told(&error))?;
+            .map_err(|error| with_gateway_message(&error))?;
         let messages = found["messages"].as_array().map_or(&[][..], Vec::as_slice);
         let mut out = format!("{} in {}. The first ones:\n\n", waiting(&found), plain(name, 60));
         for message in messages {
@@ -281,7 +281,7 @@ impl Source {
             };
             return format!("Remote access is read-only. On the gateway: sudo tidegate {command}");
         };
-        let (done, said) = match action {
+        let (done, message) = match action {
             TopAction::Disconnect(name) => (
                 client::post(socket, &format!("/api/v1/clients/{}/disconnect", encode_segment(name))),
                 format!("{} is disconnected. It may reconnect at once.", plain(name, 60)),
@@ -296,8 +296,8 @@ impl Source {
             ),
         };
         match done {
-            Ok(_) => said,
-            Err(error) => told(&error.into()).to_string(),
+            Ok(_) => message,
+            Err(error) => with_gateway_message(&error.into()).to_string(),
         }
     }
 }
@@ -307,7 +307,7 @@ fn waiting(found: &Value) -> String {
 }
 
 /// The gateway's own sentence, if it gave one.
-fn told(error: &anyhow::Error) -> anyhow::Error {
+fn with_gateway_message(error: &anyhow::Error) -> anyhow::Error {
     let sentence = error.downcast_ref::<ClientError>().map(ClientError::sentence);
     anyhow::anyhow!(sentence.unwrap_or_else(|| error.to_string()))
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use tidegate_model::refusals::text::grouped;
+use tidegate_model::rejections::text::grouped;
 use tidegate_model::text::table::Column::{Left, Right};
 use tidegate_model::text::table::{cut, cut_middle};
 use tidegate_model::{SharedSort, natural_order};
@@ -48,7 +48,7 @@ pub struct Cell {
 impl Cell {
     /// A text cell. Control characters are made harmless, because a client may have chosen the text.
     pub fn text(text: &str) -> Self {
-        Self { text: tidegate_model::refusals::text::plain(text, 200).into(), weight: None }
+        Self { text: tidegate_model::rejections::text::plain(text, 200).into(), weight: None }
     }
 
     /// A number with its text.
@@ -89,7 +89,7 @@ pub struct Row {
     /// One for each column.
     pub cells: Vec<Cell>,
     /// A text that must not be cut, and so gets the lines below the cells. It is free of control characters.
-    pub remark: Option<Box<str>>,
+    pub warning: Option<Box<str>>,
 }
 
 /// Sorts the rows by `column`, and ties by the first column.

@@ -37,7 +37,7 @@ pub enum Key {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Style {
+pub enum LineStyle {
     #[default]
     Plain,
     /// For headings.
@@ -48,9 +48,9 @@ pub enum Style {
 
 /// A line of the screen. Its text holds no control characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Line {
+pub struct ScreenLine {
     pub text: String,
-    pub style: Style,
+    pub style: LineStyle,
 }
 
 /// Whether standard input and output are both terminals.
@@ -93,7 +93,7 @@ impl Terminal {
     ///
     /// # Errors
     /// When the terminal is gone.
-    pub(crate) fn draw(&self, lines: &[Line]) -> io::Result<()> {
+    pub(crate) fn draw(&self, lines: &[ScreenLine]) -> io::Result<()> {
         write(&screen(lines))
     }
 
@@ -137,19 +137,19 @@ impl Drop for Terminal {
 
 /// The ANSI text that redraws the screen. Each line is erased before it is written, not after: at the end of
 /// a full-width line the cursor is still on the last character, which would be erased too.
-pub fn screen(lines: &[Line]) -> String {
+pub fn screen(lines: &[ScreenLine]) -> String {
     let last = lines.len().saturating_sub(1);
     let erased = |at: usize| if at == last { "\x1b[J" } else { "\x1b[K" };
     let drawn = lines.iter().enumerate().map(|(at, line)| erased(at).to_owned() + &drawn(line));
     format!("\x1b[H{}", drawn.collect::<Vec<_>>().join("\r\n"))
 }
 
-fn drawn(line: &Line) -> String {
+fn drawn(line: &ScreenLine) -> String {
     let text = &line.text;
     match line.style {
-        Style::Plain => text.clone(),
-        Style::Bold => format!("\x1b[1m{text}\x1b[0m"),
-        Style::Reverse => format!("\x1b[7m{text}\x1b[0m"),
+        LineStyle::Plain => text.clone(),
+        LineStyle::Bold => format!("\x1b[1m{text}\x1b[0m"),
+        LineStyle::Reverse => format!("\x1b[7m{text}\x1b[0m"),
     }
 }
 
@@ -162,7 +162,7 @@ fn write(text: &str) -> io::Result<()> {
 /// Returns a flag that a thread sets at SIGTERM, SIGHUP or SIGINT.
 fn await_signals() -> Arc<AtomicBool> {
     let is_stopped = Arc::new(AtomicBool::new(false));
-    let told = Arc::clone(&is_stopped);
+    let flag = Arc::clone(&is_stopped);
     // Wait for the signals on a thread. If it cannot be spawned, they end the process in the default way.
     let _no_thread = std::thread::Builder::new().name("signals".into()).spawn(move || {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
@@ -174,7 +174,7 @@ fn await_signals() -> Arc<AtomicBool> {
                 _ = hangup.recv() => {}
                 _ = interrupt.recv() => {}
             }
-            told.store(true, Ordering::Relaxed);
+            flag.store(true, Ordering::Relaxed);
         });
     });
     is_stopped

@@ -1,53 +1,54 @@
 use tidegate_admin::report::overview::{
-    ClientsView, Flow, GatewayView, LinkView, Overview, Problem, ProcessView, QueueActivity, QueueView,
+    ClientsView, FlowView, GatewayView, LinkView, Overview, Problem, ProcessView, QueueActivity, QueueView,
 };
-use tidegate_admin::request::clients::{Client, ClientBacklog};
+use tidegate_admin::request::clients::{ClientBacklog, ClientSummary};
 use tidegate_model::text::table::{cut, cut_middle};
 
-use super::app::{App, Step, Subject, TopAction};
-use super::screen::{List, QueueCounters, RateWindow, Rates, Snapshot};
+use super::app::{DetailsSubject, KeyOutcome, TopAction, TopUiState};
+use super::screen::{GatewayRates, GatewaySnapshot, QueueCounters, RateWindow, ViewEntries};
 use super::table::{Column, fit};
-use super::terminal::{Key, Line, Style, keys, screen};
-use super::views::View;
+use super::terminal::{Key, LineStyle, ScreenLine, keys, screen};
+use super::views::TopView;
 
-fn device(name: &str, per_s: f64) -> Client {
-    Client {
+fn device(name: &str, per_s: f64) -> ClientSummary {
+    ClientSummary {
         client: name.into(),
         connected: true,
         kept: true,
         per_s,
         last_ms: Some(300),
-        ..Client::default()
+        ..ClientSummary::default()
     }
 }
 
-fn snapshot() -> Snapshot {
+fn snapshot() -> GatewaySnapshot {
     let link = LinkView { name: "dc".into(), state: "away".into(), since: 0, ..LinkView::default() };
     let backlog =
         Some(ClientBacklog { own: 3, shared: 40, ends_with_session: 43, ..ClientBacklog::default() });
-    let away = Client { client: "old-pump".into(), backlog, away_since: Some(1), ..Client::default() };
-    Snapshot {
+    let away =
+        ClientSummary { client: "old-pump".into(), backlog, away_since: Some(1), ..ClientSummary::default() };
+    GatewaySnapshot {
         overview: Overview {
             now: 33_302_000,
             gateway: GatewayView { id: "gateway-17".into(), ..GatewayView::default() },
-            flow: Flow { waiting: 48_210, ..Flow::default() },
+            flow: FlowView { waiting: 48_210, ..FlowView::default() },
             clients: ClientsView { connected: 2, ..ClientsView::default() },
             links: vec![link],
             ..Overview::default()
         },
-        rates: Some(Rates { seconds: 9.0, received: 4.3, waiting: 4.1, ..Rates::default() }),
-        list: List::Devices(vec![device("plc", 1.2), away, device("\u{1b}[31mzigbee", 1.9)]),
-        ..Snapshot::default()
+        rates: Some(GatewayRates { seconds: 9.0, received: 4.3, waiting: 4.1, ..GatewayRates::default() }),
+        list: ViewEntries::Devices(vec![device("plc", 1.2), away, device("\u{1b}[31mzigbee", 1.9)]),
+        ..GatewaySnapshot::default()
     }
 }
 
-fn app() -> App {
-    let mut app = App::new(View::Devices);
-    app.take(snapshot());
+fn app() -> TopUiState {
+    let mut app = TopUiState::new(TopView::Devices);
+    app.set_snapshot(snapshot());
     app
 }
 
-fn text(screen: &[Line]) -> String {
+fn text(screen: &[ScreenLine]) -> String {
     screen.iter().map(|line| format!("{}\n", line.text)).collect()
 }
 
@@ -68,7 +69,7 @@ fn every_size_of_a_terminal_gets_lines_that_fit_and_the_device_stays() {
     for (columns, lines) in [(1, 1), (2, 3), (20, 8), (40, 10), (80, 24), (200, 60)] {
         for view in ['1', '2', '3', '4', '5', '1'] {
             app.press(Key::Char(view));
-            app.take(snapshot());
+            app.set_snapshot(snapshot());
             let screen = app.screen(columns, lines);
             assert!(screen.len() <= lines, "{columns} x {lines}: {}", screen.len());
             assert!(screen.iter().all(|line| line.text.chars().count() <= columns), "{}", text(&screen));
@@ -81,25 +82,25 @@ fn every_size_of_a_terminal_gets_lines_that_fit_and_the_device_stays() {
 #[test]
 fn a_device_is_disconnected_only_after_a_yes() {
     let mut app = app();
-    assert_eq!(app.press(Key::Down), Step::Redraw);
-    assert_eq!(app.press(Key::Char('d')), Step::Redraw);
+    assert_eq!(app.press(Key::Down), KeyOutcome::Redraw);
+    assert_eq!(app.press(Key::Char('d')), KeyOutcome::Redraw);
     assert!(text(&app.screen(80, 24)).ends_with("Disconnect plc? Its session is kept. y/n\n"));
-    assert_eq!(app.press(Key::Enter), Step::Redraw);
+    assert_eq!(app.press(Key::Enter), KeyOutcome::Redraw);
     assert!(text(&app.screen(80, 24)).contains("Nothing was changed."));
     app.press(Key::Char('d'));
-    assert_eq!(app.press(Key::Char('y')), Step::Do(TopAction::Disconnect("plc".into())));
+    assert_eq!(app.press(Key::Char('y')), KeyOutcome::Do(TopAction::Disconnect("plc".into())));
 
     app.press(Key::Down);
     app.press(Key::Char('d'));
     assert!(text(&app.screen(80, 24)).contains("session of old-pump, 43 queued messages and later ones?"));
-    assert_eq!(app.press(Key::Char('y')), Step::Do(TopAction::End("old-pump".into())));
+    assert_eq!(app.press(Key::Char('y')), KeyOutcome::Do(TopAction::End("old-pump".into())));
 }
 
 #[test]
 fn keys_sort_find_pause_show_details_and_quit() {
     let mut app = app();
-    assert_eq!(app.press(Key::Enter), Step::Details(Subject::Client("\u{1b}[31mzigbee".into())));
-    assert_eq!(app.press(Key::Char('s')), Step::Refresh);
+    assert_eq!(app.press(Key::Enter), KeyOutcome::Details(DetailsSubject::Client("\u{1b}[31mzigbee".into())));
+    assert_eq!(app.press(Key::Char('s')), KeyOutcome::Refresh);
     assert_eq!(app.query(10).sort, "messages");
     app.press(Key::Char('/'));
     for c in "plq".chars() {
@@ -110,12 +111,12 @@ fn keys_sort_find_pause_show_details_and_quit() {
     assert_eq!(app.query(10).find, "pl");
     app.press(Key::Char('p'));
     assert!(app.is_paused());
-    app.read("one\ntwo");
+    app.show_details("one\ntwo");
     assert_eq!(text(&app.screen(80, 24)), "one\ntwo\n\nPress any key to go back.\n");
-    assert_eq!(app.press(Key::Char('q')), Step::Redraw, "it goes back first");
-    assert_eq!(app.press(Key::Char('q')), Step::Quit);
+    assert_eq!(app.press(Key::Char('q')), KeyOutcome::Redraw, "it goes back first");
+    assert_eq!(app.press(Key::Char('q')), KeyOutcome::Quit);
     app.press(Key::Char('/'));
-    assert_eq!(app.press(Key::Stop), Step::Quit);
+    assert_eq!(app.press(Key::Stop), KeyOutcome::Quit);
 }
 
 #[test]
@@ -172,11 +173,11 @@ fn drawn_on(columns: usize, bytes: &str) -> Vec<String> {
 
 #[test]
 fn a_line_as_wide_as_the_terminal_keeps_its_last_character() {
-    let line = |text: &str, style| Line { text: text.into(), style };
+    let line = |text: &str, style| ScreenLine { text: text.into(), style };
     let lines = [
-        line("SENDS LAST", Style::Bold),
-        line("pump 3 min", Style::Reverse),
-        line("s sort, q!", Style::Plain),
+        line("SENDS LAST", LineStyle::Bold),
+        line("pump 3 min", LineStyle::Reverse),
+        line("s sort, q!", LineStyle::Plain),
     ];
     assert_eq!(drawn_on(10, &screen(&lines)), ["SENDS LAST", "pump 3 min", "s sort, q!"]);
 }
@@ -189,8 +190,10 @@ fn a_link_that_fails_is_described_with_the_step_in_words() {
     link.error = Some("no route to host".into());
     let mut app = app();
     app.press(Key::Char('5'));
-    app.take(Snapshot { list: List::Links, ..away });
-    let Step::Details(Subject::Known(text)) = app.press(Key::Enter) else { panic!("nothing is known of it") };
+    app.set_snapshot(GatewaySnapshot { list: ViewEntries::Links, ..away });
+    let KeyOutcome::Details(DetailsSubject::Known(text)) = app.press(Key::Enter) else {
+        panic!("nothing is known of it")
+    };
     assert!(text.contains("It fails at the TCP connection: no route to host."), "{text}");
 }
 
@@ -199,7 +202,7 @@ fn a_full_disk_stands_among_the_figures() {
     let mut full = snapshot();
     full.overview.health.problems = vec![Problem { code: "disk_full".into(), ..Problem::default() }];
     let mut app = app();
-    app.take(full);
+    app.set_snapshot(full);
     assert!(app.once(1).lines().nth(1).is_some_and(|line| line.contains("  disk full  ")), "{}", app.once(1));
 }
 
@@ -207,7 +210,7 @@ fn a_full_disk_stands_among_the_figures() {
 fn rates_are_the_difference_of_two_looks() {
     let at = |now, waiting, cpu_ms, written_bytes, received| Overview {
         now,
-        flow: Flow { waiting, ..Flow::default() },
+        flow: FlowView { waiting, ..FlowView::default() },
         clients: ClientsView { received: [received, 0, 0], ..ClientsView::default() },
         process: ProcessView { cpu_ms, written_bytes, ..ProcessView::default() },
         ..Overview::default()
@@ -215,8 +218,14 @@ fn rates_are_the_difference_of_two_looks() {
     let mut history = RateWindow::default();
     assert_eq!(history.rates(&at(1000, 10, 100, 0, 500)), None);
 
-    let rates =
-        Rates { seconds: 2.0, received: 3.0, sent: 0.0, waiting: -2.0, cpu_percent: 1.0, written: 500.0 };
+    let rates = GatewayRates {
+        seconds: 2.0,
+        received: 3.0,
+        sent: 0.0,
+        waiting: -2.0,
+        cpu_percent: 1.0,
+        written: 500.0,
+    };
     assert_eq!(history.rates(&at(3000, 6, 120, 1000, 506)), Some(rates));
     assert_eq!(history.rates(&at(4000, 6, 5, 0, 0)), None, "it was started anew");
 }
@@ -240,8 +249,8 @@ fn the_cause_of_an_outage_is_whole_at_any_width_and_for_any_selected_bridge() {
     let link =
         |number| LinkView { name: format!("dc-{number}"), error: Some(cause(number)), ..LinkView::default() };
     let overview = Overview { links: (1..=12).map(link).collect(), ..Overview::default() };
-    let mut app = App::new(View::Links);
-    app.take(Snapshot { overview, ..Snapshot::default() });
+    let mut app = TopUiState::new(TopView::Links);
+    app.set_snapshot(GatewaySnapshot { overview, ..GatewaySnapshot::default() });
     for number in 1..=12 {
         for shown in [app.once(20), text(&app.screen(40, 24)), text(&app.screen(80, 24))] {
             let joined = shown.split_whitespace().collect::<Vec<_>>().join(" ");

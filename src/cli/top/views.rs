@@ -3,18 +3,18 @@
 use clap::ValueEnum;
 use tidegate_admin::Overview;
 use tidegate_admin::report::overview::{LinkView, QueueKind, QueueView};
-use tidegate_admin::report::refused::Refused;
+use tidegate_admin::report::rejections::RejectionView;
 use tidegate_admin::report::table::step;
-use tidegate_admin::request::clients::Client;
-use tidegate_admin::request::messages::Topic;
-use tidegate_model::refusals::Cause;
-use tidegate_model::refusals::text::plain;
+use tidegate_admin::request::clients::ClientSummary;
+use tidegate_admin::request::messages::TopicTraffic;
+use tidegate_model::rejections::RejectionCause;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::table::cut_middle;
 use tidegate_model::text::{cause, span};
 
-use super::app::{Subject, TopAction};
-use super::screen::{List, Snapshot};
+use super::app::{DetailsSubject, TopAction};
+use super::screen::{GatewaySnapshot, ViewEntries};
 use super::table::{Cell, Column, Row};
 use crate::remote::queue::list;
 use crate::remote::why::entries;
@@ -22,7 +22,7 @@ use crate::text::{counted, wrapped};
 
 /// A list of the screen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum View {
+pub enum TopView {
     /// Who is connected, and who is away.
     #[default]
     Devices,
@@ -57,7 +57,7 @@ const QUEUES: [Column; 7] = [
 ];
 const TOPICS: [Column; 3] =
     [Column::text("TOPIC", 20, 0), Column::number("MESSAGES/S", 10, 1), Column::number("B/S", 10, 2)];
-const REFUSED: [Column; 5] = [
+const REJECTED: [Column; 5] = [
     Column::text("REJECTED", 20, 0),
     Column::text("FROM", 15, 3),
     Column::text("CAUSE", 18, 1),
@@ -71,7 +71,7 @@ const LINKS: [Column; 4] = [
     Column::number("QUEUED", 11, 3),
 ];
 
-impl View {
+impl TopView {
     /// All views, in the order of the keys 1 to 5.
     pub const ALL: [Self; 5] = [Self::Devices, Self::Queues, Self::Topics, Self::Refused, Self::Links];
 
@@ -91,7 +91,7 @@ impl View {
             Self::Devices => &DEVICES,
             Self::Queues => &QUEUES,
             Self::Topics => &TOPICS,
-            Self::Refused => &REFUSED,
+            Self::Refused => &REJECTED,
             Self::Links => &LINKS,
         }
     }
@@ -120,16 +120,18 @@ impl View {
 }
 
 /// The lines of a list.
-pub fn rows(snapshot: &Snapshot) -> Vec<Row> {
+pub fn rows(snapshot: &GatewaySnapshot) -> Vec<Row> {
     let now = snapshot.overview.now;
     match &snapshot.list {
-        List::Links => {
+        ViewEntries::Links => {
             snapshot.overview.links.iter().map(|link| self::link(link, &snapshot.overview)).collect()
         }
-        List::Devices(clients) => clients.iter().map(|client| device(client, now)).collect(),
-        List::Queues(queues) => queues.iter().map(|one| queue(one, queues)).collect(),
-        List::Topics(topics) => topics.iter().flatten().map(topic).collect(),
-        List::Refused(refused) => refused.iter().map(|refused| self::refused(refused, now)).collect(),
+        ViewEntries::Devices(clients) => clients.iter().map(|client| device(client, now)).collect(),
+        ViewEntries::Queues(queues) => queues.iter().map(|one| queue(one, queues)).collect(),
+        ViewEntries::Topics(topics) => topics.iter().flatten().map(topic).collect(),
+        ViewEntries::Rejected(rejected) => {
+            rejected.iter().map(|rejected| self::rejected(rejected, now)).collect()
+        }
     }
 }
 
@@ -145,7 +147,7 @@ fn age(millis: Option<u64>) -> Cell {
     Cell::number(millis.map_or(-1.0, |millis| millis as f64), text)
 }
 
-fn device(client: &Client, now: u64) -> Row {
+fn device(client: &ClientSummary, now: u64) -> Row {
     let name = match client.protocol.as_deref() {
         Some("STOMP") => {
             format!("{} ({})", client.client, client.stomp_client_id.as_deref().unwrap_or("STOMP"))
@@ -171,7 +173,7 @@ fn device(client: &Client, now: u64) -> Row {
             Cell::count(client.queued_with_durable()),
             ago(last),
         ],
-        remark: None,
+        warning: None,
     }
 }
 
@@ -188,41 +190,41 @@ fn queue(queue: &QueueView, all: &[QueueView]) -> Row {
             Cell::rate(queue.out_per_s),
             Cell::text(&list::consumers(queue)),
         ],
-        remark: None,
+        warning: None,
     }
 }
 
-fn topic(topic: &Topic) -> Row {
+fn topic(topic: &TopicTraffic) -> Row {
     let cells =
         vec![Cell::text(&topic.topic), Cell::rate(Some(topic.per_s)), Cell::rate(Some(topic.bytes_per_s))];
-    Row { subject: topic.topic.clone(), cells, remark: None }
+    Row { subject: topic.topic.clone(), cells, warning: None }
 }
 
 /// The best name for a rejected client: its client ID, else its user name, else its address.
-fn who(refused: &Refused) -> &str {
+fn who(rejected: &RejectionView) -> &str {
     let known =
-        [&refused.client, &refused.user].into_iter().map(String::as_str).find(|text| !text.is_empty());
-    known.or(refused.address.as_deref()).unwrap_or("unknown")
+        [&rejected.client, &rejected.user].into_iter().map(String::as_str).find(|text| !text.is_empty());
+    known.or(rejected.address.as_deref()).unwrap_or("unknown")
 }
 
 /// The subject of a rejection's row. It includes the cause, because one client may be rejected for several.
-fn key(refused: &Refused) -> String {
-    format!("{} {}", who(refused), refused.cause)
+fn key(rejected: &RejectionView) -> String {
+    format!("{} {}", who(rejected), rejected.cause)
 }
 
-fn refused(refused: &Refused, now: u64) -> Row {
-    let is_anonymous = refused.cause == Cause::Nobody.code();
-    let cause = if is_anonymous { "anonymous".to_owned() } else { refused.cause.replace('_', " ") };
+fn rejected(rejected: &RejectionView, now: u64) -> Row {
+    let is_anonymous = rejected.cause == RejectionCause::Nobody.code();
+    let cause = if is_anonymous { "anonymous".to_owned() } else { rejected.cause.replace('_', " ") };
     Row {
-        subject: key(refused),
+        subject: key(rejected),
         cells: vec![
-            Cell::text(who(refused)),
-            Cell::text(refused.address.as_deref().unwrap_or("-")),
+            Cell::text(who(rejected)),
+            Cell::text(rejected.address.as_deref().unwrap_or("-")),
             Cell::text(&cause),
-            Cell::count(refused.count),
-            ago(Some(now.saturating_sub(refused.last))),
+            Cell::count(rejected.count),
+            ago(Some(now.saturating_sub(rejected.last))),
         ],
-        remark: None,
+        warning: None,
     }
 }
 
@@ -241,39 +243,43 @@ fn link(link: &LinkView, overview: &Overview) -> Row {
             age(Some(overview.now.saturating_sub(link.since))),
             Cell::count(queued_for(link, overview)),
         ],
-        remark: link.error.as_deref().map(cause),
+        warning: link.error.as_deref().map(cause),
     }
 }
 
 /// What the details view shows for the row with this `subject`.
-pub fn details(snapshot: &Snapshot, subject: &str) -> Subject {
+pub fn details(snapshot: &GatewaySnapshot, subject: &str) -> DetailsSubject {
     match &snapshot.list {
-        List::Devices(_) => Subject::Client(subject.to_owned()),
-        List::Queues(all) => match all.iter().find(|queue| queue.name == subject) {
+        ViewEntries::Devices(_) => DetailsSubject::Client(subject.to_owned()),
+        ViewEntries::Queues(all) => match all.iter().find(|queue| queue.name == subject) {
             Some(queue) if queue.queue_kind() == QueueKind::Session => {
-                Subject::Client(queue.label().to_owned())
+                DetailsSubject::Client(queue.label().to_owned())
             }
-            Some(queue) if queue.queue_kind() == QueueKind::Shared => Subject::Known(list::details(queue)),
-            _ => Subject::Queue(subject.to_owned()),
+            Some(queue) if queue.queue_kind() == QueueKind::Shared => {
+                DetailsSubject::Known(list::details(queue))
+            }
+            _ => DetailsSubject::Queue(subject.to_owned()),
         },
-        List::Topics(_) => {
+        ViewEntries::Topics(_) => {
             let mut word = String::new();
-            tidegate_model::refusals::text::word(subject, "FILTER", &mut word);
+            tidegate_model::rejections::text::word(subject, "FILTER", &mut word);
             let watch = Remedy::new().run("To see its messages", format!("tidegate watch {word}"));
-            Subject::Known(snapshot.advice.remedy(&watch, 0))
+            DetailsSubject::Known(snapshot.advice.remedy(&watch, 0))
         }
-        List::Refused(all) => {
-            let about: Vec<_> = all.iter().filter(|refused| key(refused) == subject).cloned().collect();
-            Subject::Known(entries(&about, &snapshot.advice, snapshot.overview.now))
+        ViewEntries::Rejected(all) => {
+            let matching: Vec<_> = all.iter().filter(|rejected| key(rejected) == subject).cloned().collect();
+            DetailsSubject::Known(entries(&matching, &snapshot.advice, snapshot.overview.now))
         }
-        List::Links => {
+        ViewEntries::Links => {
             let found = snapshot.overview.links.iter().find(|link| link.name == subject);
-            Subject::Known(found.map_or_else(String::new, |link| about_link(link, &snapshot.overview)))
+            DetailsSubject::Known(
+                found.map_or_else(String::new, |link| describe_link(link, &snapshot.overview)),
+            )
         }
     }
 }
 
-fn about_link(link: &LinkView, overview: &Overview) -> String {
+fn describe_link(link: &LinkView, overview: &Overview) -> String {
     let name = plain(&link.name, 60);
     let url = plain(&link.url, 200);
     let since = span(overview.now.saturating_sub(link.since) / 1000);
@@ -293,11 +299,11 @@ fn about_link(link: &LinkView, overview: &Overview) -> String {
 }
 
 /// The action of the key `d` or `r` on a row, and its confirmation prompt.
-pub fn action(snapshot: &Snapshot, subject: &str, key: char) -> Option<(TopAction, String)> {
+pub fn action(snapshot: &GatewaySnapshot, subject: &str, key: char) -> Option<(TopAction, String)> {
     // Shorten the name, so that the prompt's message count stays in view on a line of 80 columns.
     let shown = cut_middle(&plain(subject, 200), 22);
     match (&snapshot.list, key) {
-        (List::Devices(clients), 'd') => {
+        (ViewEntries::Devices(clients), 'd') => {
             let client = clients.iter().find(|client| client.client == subject)?;
             let lost = counted(client.ends_with_session(), "queued message", "queued messages");
             if client.connected {
@@ -308,7 +314,9 @@ pub fn action(snapshot: &Snapshot, subject: &str, key: char) -> Option<(TopActio
             let question = format!("Delete the session of {shown}, {lost} and later ones?");
             Some((TopAction::End(subject.to_owned()), question))
         }
-        (List::Links, 'r') => Some((TopAction::Retry(subject.to_owned()), format!("Reconnect {shown} now?"))),
+        (ViewEntries::Links, 'r') => {
+            Some((TopAction::Retry(subject.to_owned()), format!("Reconnect {shown} now?")))
+        }
         _ => None,
     }
 }

@@ -4,8 +4,8 @@
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use super::app::{Subject, TopAction};
-use super::screen::{Snapshot, SnapshotQuery, Source};
+use super::app::{DetailsSubject, TopAction};
+use super::screen::{GatewaySnapshot, SnapshotFetcher, SnapshotQuery};
 
 /// Requests that may wait.
 const REQUESTS_MAX: usize = 8;
@@ -14,7 +14,7 @@ const REQUESTS_MAX: usize = 8;
 pub enum TopRequest {
     Refresh(SnapshotQuery),
     /// Fetch the text of the details view.
-    Details(Subject),
+    Details(DetailsSubject),
     /// Execute an action at the gateway.
     Do(TopAction),
 }
@@ -22,7 +22,7 @@ pub enum TopRequest {
 /// The result of a [`TopRequest`].
 #[derive(Debug)]
 pub enum TopResponse {
-    Refresh(anyhow::Result<Box<Snapshot>>),
+    Refresh(anyhow::Result<Box<GatewaySnapshot>>),
     /// Text for the details view.
     Details(String),
     /// The result of an action.
@@ -30,15 +30,15 @@ pub enum TopResponse {
 }
 
 #[derive(Debug)]
-pub struct Worker {
+pub struct RequestWorker {
     requests: SyncSender<TopRequest>,
     responses: Receiver<TopResponse>,
     in_flight: usize,
 }
 
-impl Worker {
+impl RequestWorker {
     /// Starts the thread. It ends after the worker is dropped, once its current request has its response.
-    pub fn start(mut source: Source) -> Self {
+    pub fn start(mut source: SnapshotFetcher) -> Self {
         let (requests, all) = sync_channel(REQUESTS_MAX);
         let (sender, responses) = sync_channel(REQUESTS_MAX);
         std::thread::spawn(move || {

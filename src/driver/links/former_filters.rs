@@ -6,7 +6,7 @@
 use tidegate_bridge::config::LinkConfig;
 use tidegate_broker::Broker;
 use tidegate_model::SharedSort;
-use tidegate_model::api::Note;
+use tidegate_model::api::SavedStateKind;
 
 /// Filters at former addresses that are remembered.
 const FILTERS_MAX: usize = 512;
@@ -16,9 +16,9 @@ const FILTERS_MAX: usize = 512;
 pub(super) fn at_primary(broker: &mut Broker, link: &LinkConfig) -> Vec<String> {
     let id = link.session_id();
     let primary = link.url(0).unwrap_or_default();
-    let mut asked = broker.links().notes().of(Note::Subscriptions, &id);
+    let mut asked = broker.bridge_services().saved_state().of(SavedStateKind::Subscriptions, &id);
     // Load the saved former subscriptions: first the primary's URL, then "URL NUL filter" for each filter elsewhere.
-    let mut former = broker.links().notes().of(Note::FormerSubscriptions, &id);
+    let mut former = broker.bridge_services().saved_state().of(SavedStateKind::FormerSubscriptions, &id);
     let subscribes = !link.inbound.is_empty() || link.receipt_topic().is_some();
     if former.is_empty() && asked.is_empty() && !subscribes {
         return asked;
@@ -33,9 +33,9 @@ pub(super) fn at_primary(broker: &mut Broker, link: &LinkConfig) -> Vec<String> 
         asked.extend(here.map(|text| text[prefix.len()..].to_owned()));
         asked.shared_sort();
         asked.dedup();
-        broker.renew_link_note(Note::Subscriptions, &id, &asked);
+        broker.update_saved_state(SavedStateKind::Subscriptions, &id, &asked);
     }
     former.splice(..former.len().saturating_sub(FILTERS_MAX), [primary]);
-    broker.renew_link_note(Note::FormerSubscriptions, &id, &former);
+    broker.update_saved_state(SavedStateKind::FormerSubscriptions, &id, &former);
     asked
 }

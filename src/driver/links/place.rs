@@ -10,7 +10,7 @@ const EVENT_THREAD_LINKS_MAX: usize = 2;
 
 /// A link keeps its place while it runs, since a move would end its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum LinkPlacement {
     /// With the broker and the local clients.
     EventThread,
     /// With the admin interface.
@@ -18,18 +18,19 @@ pub(super) enum Place {
 }
 
 /// The place for a link that starts while others run at the places `taken`.
-pub(super) fn place_for(link: &LinkConfig, taken: impl Iterator<Item = Place>) -> Place {
+pub(super) fn place_for(link: &LinkConfig, taken: impl Iterator<Item = LinkPlacement>) -> LinkPlacement {
     // Count packs and shards as long turns: compressing a pack is slow, and all shards drain at once.
     let has_long_turns = link.pack.is_some() || link.upstream.is_some();
-    let is_full = taken.filter(|place| *place == Place::EventThread).count() >= EVENT_THREAD_LINKS_MAX;
-    if has_long_turns || is_full { Place::BackgroundThread } else { Place::EventThread }
+    let is_full =
+        taken.filter(|place| *place == LinkPlacement::EventThread).count() >= EVENT_THREAD_LINKS_MAX;
+    if has_long_turns || is_full { LinkPlacement::BackgroundThread } else { LinkPlacement::EventThread }
 }
 
 #[cfg(test)]
 mod tests {
     use tidegate_bridge::config::pack::PackConfig;
 
-    use super::Place::{BackgroundThread, EventThread};
+    use super::LinkPlacement::{BackgroundThread, EventThread};
     use super::*;
 
     #[test]
@@ -43,7 +44,7 @@ mod tests {
 
     #[test]
     fn the_event_thread_takes_two_links() {
-        let place = |taken: &[Place]| place_for(&LinkConfig::default(), taken.iter().copied());
+        let place = |taken: &[LinkPlacement]| place_for(&LinkConfig::default(), taken.iter().copied());
         assert_eq!(place(&[BackgroundThread, EventThread, BackgroundThread]), EventThread);
         assert_eq!(place(&[EventThread, EventThread]), BackgroundThread);
     }

@@ -6,14 +6,14 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use tidegate_admin::request::reload::{BridgeChange, Waiting};
+use tidegate_admin::request::reload::{BridgeChange, RemovedBridgeBacklog};
 use tidegate_bridge::config::LinkConfig;
 use tidegate_model::Now;
 use tidegate_net::hub::Hub;
 use tracing::info;
 
-use super::tasks::Links;
-use super::{Plan, configured, has_idle, quieten, unconfigured_links};
+use super::tasks::LinkRegistry;
+use super::{ReloadPlan, configured, has_idle, unconfigured_links, unsubscribe_old_sessions};
 
 /// Time between two checks whether a link that is not in the configuration any more has become idle.
 const IDLE_CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -24,27 +24,27 @@ const DRAIN_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The links of this process, as they were started.
 #[derive(Debug)]
 pub struct RunningLinks {
-    links: Links,
+    links: LinkRegistry,
     configs: Vec<LinkConfig>,
 }
 
 impl RunningLinks {
     /// Starts links that were [prepared](super::prepare).
-    pub async fn start(links: Links, configs: Vec<LinkConfig>) -> Self {
+    pub async fn start(links: LinkRegistry, configs: Vec<LinkConfig>) -> Self {
         links.start(configs.clone(), &names(&configs)).await;
         Self { links, configs }
     }
 
     /// When to call [`end_idle`](Self::end_idle). `None`: all links are in the configuration.
     pub fn check_after(&self) -> Option<Duration> {
-        let is_waiting = |link: &LinkConfig| link.drains_old_session() && !link.is_quiet();
+        let is_waiting = |link: &LinkConfig| link.drains_old_session() && !link.must_unsubscribe();
         let pause = if self.configs.iter().any(is_waiting) { DRAIN_CHECK_EVERY } else { IDLE_CHECK_EVERY };
-        self.configs.iter().any(LinkConfig::is_over).then_some(pause)
+        self.configs.iter().any(LinkConfig::is_removed).then_some(pause)
     }
 
     /// Ends the links that are not in the configuration, and for which nothing waits any more.
     pub async fn end_idle(&mut self, hub: &RefCell<Hub>, clock: impl Fn() -> Now) {
-        if quieten(&self.links, &mut self.configs) {
+        if unsubscribe_old_sessions(&self.links, &mut self.configs) {
             return;
         }
         let now = clock().mono;
@@ -56,7 +56,7 @@ impl RunningLinks {
     /// Makes the links that pause between connection attempts retry at once, after a reload.
     pub fn end_pauses(&self) {
         for link in &self.links.all() {
-            link.note_reload();
+            link.on_reload();
         }
     }
 
@@ -67,12 +67,12 @@ impl RunningLinks {
         hub: &RefCell<Hub>,
         clock: impl Fn() -> Now,
         new: &[LinkConfig],
-    ) -> (Vec<BridgeChange>, Vec<Waiting>) {
+    ) -> (Vec<BridgeChange>, Vec<RemovedBridgeBacklog>) {
         let links = &self.links;
         let now = clock().mono;
         let has_drained = |name: &str| links.has_drained_primary(name, now);
         let unconfigured = unconfigured_links(hub.borrow().broker(), &self.configs, new, has_drained);
-        let mut plan = Plan::new(&self.configs, &[new, &unconfigured].concat());
+        let mut plan = ReloadPlan::new(&self.configs, &[new, &unconfigured].concat());
         if plan.is_idle() {
             self.configs = plan.links;
             return (plan.changes, Vec::new());
@@ -82,7 +82,7 @@ impl RunningLinks {
         let now = clock();
         let waiting = plan.prepare_broker(hub.borrow_mut().broker_mut(), now);
         hub.borrow_mut().finish_turn(now);
-        links.relist(plan.links_of(&plan.relisted));
+        links.reconfigure(plan.links_of(&plan.reconfigured));
         links.start(plan.links_of(&plan.starting), &names(&plan.links)).await;
         for BridgeChange { name, change } in &plan.changes {
             info!(bridge = name, "the bridge is {change}");

@@ -1,25 +1,25 @@
-//! The running links. The broker's thread requests their starts and ends through [`Links`], and [`serve`] carries
+//! The running links. The broker's thread requests their starts and ends through [`LinkRegistry`], and [`serve`] carries
 //! those requests out on the background thread. It gives each link its [place](super::place).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tidegate_admin::fleet::Reporter;
+use tidegate_admin::fleet::HealthReporter;
 use tidegate_admin::fleet::notify::publish_reports;
 use tidegate_admin::report::bridge::LinkSetup;
 use tidegate_admin::request::Requester;
-use tidegate_bridge::SharedAccount;
+use tidegate_bridge::SharedBudgetAccount;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::io::port::PortRequests;
-use tidegate_bridge::io::{LinkClock, Thread, Threads, run_link};
+use tidegate_bridge::io::{LinkClock, LinkThreads, RuntimeThread, run_link};
 use tidegate_bridge::status::{LinkSnapshot, LinkState, LinkStatus};
 use tidegate_model::{Mono, SharedSort};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tracing::debug;
 
-use super::place::{Place, place_for};
+use super::place::{LinkPlacement, place_for};
 
 /// Requests that may wait for the background thread.
 const REQUESTS_MAX: usize = 4;
@@ -30,7 +30,7 @@ const SILENCE_MIN: Duration = Duration::from_secs(9);
 
 /// A request from the broker thread to the background thread, which starts and ends the links.
 #[derive(Debug)]
-pub enum Request {
+pub enum LinkTaskRequest {
     /// Start these links.
     Start(Vec<(LinkConfig, Arc<LinkStatus>)>),
     /// End the links with these names, and reply when they have ended.
@@ -39,19 +39,19 @@ pub enum Request {
 
 /// All links of this process. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Links {
+pub struct LinkRegistry {
     statuses: Arc<Mutex<Vec<Arc<LinkStatus>>>>,
     setups: Arc<Mutex<Vec<LinkSetup>>>,
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<LinkTaskRequest>,
 }
 
-/// Creates the [`Links`] for the broker thread, and the receiver of its requests for [`serve`].
-pub fn links_channel() -> (Links, mpsc::Receiver<Request>) {
+/// Creates the [`LinkRegistry`] for the broker thread, and the receiver of its requests for [`serve`].
+pub fn links_channel() -> (LinkRegistry, mpsc::Receiver<LinkTaskRequest>) {
     let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-    (Links { statuses: Arc::default(), setups: Arc::default(), requests }, receiver)
+    (LinkRegistry { statuses: Arc::default(), setups: Arc::default(), requests }, receiver)
 }
 
-impl Links {
+impl LinkRegistry {
     /// The statuses of all links, in the order of the configuration.
     pub fn all(&self) -> Vec<Arc<LinkStatus>> {
         self.lock().clone()
@@ -67,7 +67,7 @@ impl Links {
         self.setups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note_setup(&self, config: &LinkConfig) {
+    fn record_setup(&self, config: &LinkConfig) {
         let mut setups = self.setups();
         setups.retain(|old| old.name != config.name);
         setups.push(config.into());
@@ -76,10 +76,10 @@ impl Links {
     /// Starts links. `names` are those of all links from now on, in their order.
     pub async fn start(&self, configs: Vec<LinkConfig>, names: &[String]) {
         for config in &configs {
-            self.note_setup(config);
+            self.record_setup(config);
         }
         self.setups().retain(|setup| names.contains(&setup.name));
-        let mut accounts: BTreeMap<String, SharedAccount> = self
+        let mut accounts: BTreeMap<String, SharedBudgetAccount> = self
             .all()
             .iter()
             .map(|old| (old.snapshot().bridge().to_owned(), old.account().clone()))
@@ -100,17 +100,17 @@ impl Links {
         all.shared_sort_by_key(|status| names.iter().position(|name| *name == name_of(status)));
         *self.lock() = all;
         // Ask the background thread to start the links. Ignore a closed channel: the process is shutting down.
-        let _ = self.requests.send(Request::Start(started)).await;
+        let _ = self.requests.send(LinkTaskRequest::Start(started)).await;
     }
 
     /// Gives running links new configurations without a restart. Each must be one that its link [can
     /// become](LinkConfig::can_become).
-    pub fn relist(&self, configs: impl IntoIterator<Item = LinkConfig>) {
+    pub fn reconfigure(&self, configs: impl IntoIterator<Item = LinkConfig>) {
         let all = self.all();
         for config in configs {
             if let Some(link) = all.iter().find(|link| link.snapshot().name == config.name) {
-                self.note_setup(&config);
-                link.relist(config);
+                self.record_setup(&config);
+                link.reconfigure(config);
             }
         }
     }
@@ -136,11 +136,11 @@ impl Links {
                 status.end_for_good();
             }
         }
-        let (ended, answer) = oneshot::channel();
+        let (ended, response) = oneshot::channel();
         // Ask the background thread to end the links, and wait. A closed channel means that the process is
         // shutting down.
-        if self.requests.send(Request::End(names, ended)).await.is_ok() {
-            let _ = answer.await;
+        if self.requests.send(LinkTaskRequest::End(names, ended)).await.is_ok() {
+            let _ = response.await;
         }
     }
 }
@@ -155,32 +155,37 @@ pub struct LinkContext {
     /// Requests to the broker, for fleet reports.
     pub broker: Requester,
     /// The thread of the broker and the local clients.
-    pub event_thread: Thread,
+    pub event_thread: RuntimeThread,
 }
 
 #[derive(Debug)]
 struct Running {
     name: String,
-    place: Place,
+    place: LinkPlacement,
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
 impl Running {
-    fn start(config: LinkConfig, status: Arc<LinkStatus>, place: Place, context: &LinkContext) -> Self {
+    fn start(
+        config: LinkConfig,
+        status: Arc<LinkStatus>,
+        place: LinkPlacement,
+        context: &LinkContext,
+    ) -> Self {
         debug!(bridge = config.name, ?place, "the bridge starts");
         let threads = match place {
-            Place::EventThread => {
-                Threads { link: context.event_thread.clone(), background: Thread::current() }
+            LinkPlacement::EventThread => {
+                LinkThreads { link: context.event_thread.clone(), background: RuntimeThread::current() }
             }
-            Place::BackgroundThread => Threads::current(),
+            LinkPlacement::BackgroundThread => LinkThreads::current(),
         };
 
         let broker = context.broker.clone();
         let (stop, stopped) = watch::channel(false);
         let name = config.name.clone();
         let reports = config.presence.as_ref().filter(|presence| presence.health.is_some());
-        let reporter = reports.map(|presence| Reporter::new(name.clone(), presence.every));
+        let reporter = reports.map(|presence| HealthReporter::new(name.clone(), presence.every));
         let link = run_link(
             config,
             context.ports.clone(),
@@ -217,7 +222,7 @@ async fn end(links: Vec<Running>) {
 
 /// Carries requests out until `stop` becomes true; then it ends all links.
 pub async fn serve(
-    mut requests: mpsc::Receiver<Request>,
+    mut requests: mpsc::Receiver<LinkTaskRequest>,
     context: LinkContext,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -228,13 +233,13 @@ pub async fn serve(
             _ = stop.wait_for(|stopped| *stopped) => None,
         };
         match request {
-            Some(Request::Start(links)) => {
+            Some(LinkTaskRequest::Start(links)) => {
                 for (config, status) in links {
                     let place = place_for(&config, running.iter().map(|link| link.place));
                     running.push(Running::start(config, status, place, &context));
                 }
             }
-            Some(Request::End(names, ended)) => {
+            Some(LinkTaskRequest::End(names, ended)) => {
                 let (over, others) = running.into_iter().partition(|link| names.contains(&link.name));
                 running = others;
                 end(over).await;

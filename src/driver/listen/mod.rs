@@ -2,7 +2,7 @@
 //!
 //! An address that the machine does not have yet is bound at once with `IP_FREEBIND`, so nothing has to poll
 //! for it. That option is used only after the ordinary bind has reported the address missing. Accepting is
-//! bounded by `accept_rate` and by the connection limits of [`Gate`].
+//! bounded by `accept_rate` and by the connection limits of [`ConnectionGate`].
 
 pub(crate) mod accept;
 mod accept_rate;
@@ -17,7 +17,7 @@ use std::{fs, io};
 
 use rustix::io::Errno;
 use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
-use tidegate_files::ipv6::{NO_USABLE_LISTENER, WithoutIpv6};
+use tidegate_files::ipv6::{Ipv6Fallback, NO_USABLE_LISTENER};
 use tidegate_files::rights;
 use tidegate_model::Mono;
 use tidegate_net::origin::PeerAddress;
@@ -25,8 +25,8 @@ use tidegate_settings::{Endpoint, Listener};
 use tokio::net::{TcpListener, UnixListener};
 use tracing::{debug, info, warn};
 
-use crate::reactor::admission::{Gate, count};
-use crate::transport::stream::Stream;
+use crate::reactor::admission::{ConnectionGate, count};
+use crate::transport::stream::ClientSocket;
 use accept_rate::AcceptRate;
 
 /// Connections that the kernel keeps for us before they are accepted; Linux allows this many by default.
@@ -72,7 +72,7 @@ pub enum UnixSocketError {
 
 /// A bound socket that no event loop knows yet.
 #[derive(Debug)]
-pub enum Bound {
+pub enum BoundSocket {
     Tcp(std::net::TcpListener),
     /// TCP on both addresses of `localhost`.
     Pair(std::net::TcpListener, std::net::TcpListener),
@@ -86,7 +86,7 @@ pub enum Bound {
 ///
 /// # Errors
 /// Names the address that cannot be bound, why, and what to do.
-pub fn bind(listener: &Listener) -> Result<Option<Bound>, ListenError> {
+pub fn bind(listener: &Listener) -> Result<Option<BoundSocket>, ListenError> {
     match &listener.endpoint {
         Endpoint::Ip(addr) => bind_tcp(*addr, listener).map_err(|error| ListenError::Tcp {
             url: listener.url.clone(),
@@ -101,23 +101,23 @@ pub fn bind(listener: &Listener) -> Result<Option<Bound>, ListenError> {
                 "{}: this listener starts as soon as it can, the others are serving",
                 rights::no_folder(path)
             );
-            Ok(Some(Bound::Awaited(Box::new(listener.clone()))))
+            Ok(Some(BoundSocket::Awaited(Box::new(listener.clone()))))
         }
         Endpoint::Path(path) => {
-            let bound = bind_unix(path, listener).map(Bound::Unix);
+            let bound = bind_unix(path, listener).map(BoundSocket::Unix);
             bound.map(Some).map_err(|error| ListenError::Unix(listener.url.clone(), error))
         }
     }
 }
 
-fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<Bound>> {
+fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<BoundSocket>> {
     let only_v6 = (listener.ipv6_only || listener.dual_stack).then_some(listener.ipv6_only);
     let first = match listen_on(addr, only_v6) {
         Ok(first) => first,
         Err(error) => {
-            let fallback = WithoutIpv6::after(&error, addr, listener.ipv6_only).ok_or(error)?;
+            let fallback = Ipv6Fallback::after(&error, addr, listener.ipv6_only).ok_or(error)?;
             warn!(url = listener.url, "{fallback}");
-            let WithoutIpv6::Ipv4(addr) = fallback else { return Ok(None) };
+            let Ipv6Fallback::Ipv4(addr) = fallback else { return Ok(None) };
             listen_on(addr, None)?
         }
     };
@@ -127,11 +127,11 @@ fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<Bound>> 
         None => info!(%address, url = listener.url, "listening for WebSockets"),
     }
     if !listener.both_loopbacks {
-        return Ok(Some(Bound::Tcp(first)));
+        return Ok(Some(BoundSocket::Tcp(first)));
     }
     let second = SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
     match open(second, None, false) {
-        Ok(second) => Ok(Some(Bound::Pair(first, second))),
+        Ok(second) => Ok(Some(BoundSocket::Pair(first, second))),
         Err(error) => {
             if Errno::from_io_error(&error) == Some(Errno::ADDRINUSE) {
                 warn!(
@@ -139,7 +139,7 @@ fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<Bound>> 
                     "another program listens on {second}: clients that choose IPv6 for localhost reach that one"
                 );
             }
-            Ok(Some(Bound::Tcp(first)))
+            Ok(Some(BoundSocket::Tcp(first)))
         }
     }
 }
@@ -255,34 +255,38 @@ enum ListenSocket {
 
 /// A listening socket of this thread's event loop.
 #[derive(Debug)]
-pub(crate) struct Listening {
+pub(crate) struct Acceptor {
     socket: ListenSocket,
     rate: AcceptRate,
     started: Instant,
-    gate: Arc<Gate>,
+    gate: Arc<ConnectionGate>,
     /// Whether the last `accept` failed, so that further failures are not logged.
     failing: bool,
 }
 
-impl Listening {
+impl Acceptor {
     /// Registers a bound socket with this thread's event loop.
     ///
     /// # Errors
     /// If the registration fails.
-    pub(crate) fn new(bound: Bound, rate_max: Option<u32>, gate: Arc<Gate>) -> io::Result<Self> {
+    pub(crate) fn new(
+        bound: BoundSocket,
+        rate_max: Option<u32>,
+        gate: Arc<ConnectionGate>,
+    ) -> io::Result<Self> {
         let socket = match bound {
-            Bound::Tcp(listener) => ListenSocket::Tcp(TcpListener::from_std(listener)?),
-            Bound::Pair(first, second) => {
+            BoundSocket::Tcp(listener) => ListenSocket::Tcp(TcpListener::from_std(listener)?),
+            BoundSocket::Pair(first, second) => {
                 ListenSocket::Pair(TcpListener::from_std(first)?, TcpListener::from_std(second)?)
             }
-            Bound::Unix(listener) => ListenSocket::Unix(UnixListener::from_std(listener)?),
-            Bound::Awaited(listener) => ListenSocket::Awaited(listener),
+            BoundSocket::Unix(listener) => ListenSocket::Unix(UnixListener::from_std(listener)?),
+            BoundSocket::Awaited(listener) => ListenSocket::Awaited(listener),
         };
         Ok(Self { socket, rate: AcceptRate::new(rate_max), started: Instant::now(), gate, failing: false })
     }
 
     /// Accepts the next connection, within the limit on the accept rate.
-    pub(crate) async fn next(&mut self) -> (Stream, PeerAddress) {
+    pub(crate) async fn next(&mut self) -> (ClientSocket, PeerAddress) {
         if let ListenSocket::Awaited(listener) = &self.socket
             && let Endpoint::Path(path) = &listener.endpoint
         {
@@ -299,7 +303,7 @@ impl Listening {
                     debug!(%error, "a peer disconnected before it was accepted");
                 }
                 Err(error) => {
-                    count(&self.gate.refusals.accept_failed);
+                    count(&self.gate.rejections.accept_failed);
                     if !self.failing {
                         self.failing = true;
                         warn!(%error, "connections cannot be accepted; they wait until the system has free descriptors and memory");
@@ -310,7 +314,7 @@ impl Listening {
         }
     }
 
-    async fn accept(&self) -> io::Result<(Stream, PeerAddress)> {
+    async fn accept(&self) -> io::Result<(ClientSocket, PeerAddress)> {
         let (stream, from) = match &self.socket {
             ListenSocket::Tcp(listener) => listener.accept().await?,
             ListenSocket::Pair(first, second) => tokio::select! {
@@ -318,18 +322,18 @@ impl Listening {
                 accepted = second.accept() => accepted?,
             },
             ListenSocket::Unix(listener) => {
-                return Ok((Stream::Unix(listener.accept().await?.0), PeerAddress::Local));
+                return Ok((ClientSocket::Unix(listener.accept().await?.0), PeerAddress::Local));
             }
             // Not reached: `next` binds an awaited Unix socket before it accepts.
             ListenSocket::Awaited(_) => return Err(io::ErrorKind::NotConnected.into()),
         };
-        Ok((Stream::Tcp(stream), PeerAddress::Ip(from)))
+        Ok((ClientSocket::Tcp(stream), PeerAddress::Ip(from)))
     }
 
     async fn limit_rate(&mut self) {
         let now = Mono(self.started.elapsed().as_micros() as u64);
         if let Some(at) = self.rate.next(now) {
-            count(&self.gate.refusals.accept_delayed);
+            count(&self.gate.rejections.accept_delayed);
             tokio::time::sleep(Duration::from_micros(at.0 - now.0)).await;
         }
     }
@@ -372,7 +376,7 @@ mod tests {
         // Addresses that are for documents alone: no machine has them.
         for addr in ["192.0.2.7:0", "[2001:db8::7]:0"] {
             match bind(&listener(addr)) {
-                Ok(Some(Bound::Tcp(bound))) => {
+                Ok(Some(BoundSocket::Tcp(bound))) => {
                     assert_eq!(bound.local_addr().unwrap().ip(), addr.parse::<SocketAddr>().unwrap().ip())
                 }
                 // A kernel without IPv6.
@@ -387,7 +391,7 @@ mod tests {
         both.both_loopbacks = true;
         let has_ipv6 = open((Ipv6Addr::LOCALHOST, 0).into(), None, false).is_ok();
         match bind(&both).unwrap().unwrap() {
-            Bound::Pair(first, second) => {
+            BoundSocket::Pair(first, second) => {
                 let first = first.local_addr().unwrap();
                 let second = second.local_addr().unwrap();
                 assert!(first.is_ipv4() && second.is_ipv6() && first.port() == second.port());
@@ -399,10 +403,10 @@ mod tests {
     #[test]
     fn all_addresses_of_ipv4_and_of_ipv6_may_have_a_listener_each() {
         let first = bind(&listener("0.0.0.0:0")).unwrap().unwrap();
-        let Bound::Tcp(first) = first else { panic!("{first:?}") };
+        let BoundSocket::Tcp(first) = first else { panic!("{first:?}") };
         let mut second = listener(&format!("[::]:{}", first.local_addr().unwrap().port()));
         second.ipv6_only = true;
-        assert!(matches!(bind(&second), Ok(Some(Bound::Tcp(_)) | None)));
+        assert!(matches!(bind(&second), Ok(Some(BoundSocket::Tcp(_)) | None)));
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::fmt::{self, Debug, Write};
 
 use tidegate_admin::report::log_line::FIELDS_COMMENT;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::shell::ends_with_command;
 use tracing::Event;
 use tracing::field::{Field, Visit};
@@ -22,9 +22,9 @@ pub(super) fn text_of(event: &Event<'_>) -> String {
 }
 
 /// The library's format of fields, except behind a command.
-pub(super) struct Fields;
+pub(super) struct FieldFormatter;
 
-impl<'writer> FormatFields<'writer> for Fields {
+impl<'writer> FormatFields<'writer> for FieldFormatter {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
         let mut text = EventText::default();
         fields.record(&mut text);

@@ -8,15 +8,15 @@ use tracing_subscriber::layer::Context;
 use super::fields::text_of;
 
 /// The tracing layer that keeps recent lines. It sees only events that pass the log's filter.
-pub(super) struct LastLines;
+pub(super) struct LastLinesLayer;
 
-impl<S: Subscriber> Layer<S> for LastLines {
+impl<S: Subscriber> Layer<S> for LastLinesLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let about = event.metadata();
-        if *about.level() > Level::INFO {
+        let metadata = event.metadata();
+        if *metadata.level() > Level::INFO {
             return;
         }
-        log::keep(about.level().as_str(), part(about.target()), &text_of(event));
+        log::keep(metadata.level().as_str(), part(metadata.target()), &text_of(event));
     }
 }
 
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn lines_from_info_up_are_kept_with_their_fields() {
-        let subscriber = tracing_subscriber::registry().with(LastLines);
+        let subscriber = tracing_subscriber::registry().with(LastLinesLayer);
         tracing::subscriber::with_default(subscriber, || {
             tracing::debug!("not this one");
             tracing::warn!(queue = "a\u{1b}", error = %"b", "nearly full of last lines");

@@ -20,7 +20,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use memchr::memmem;
-use tidegate_model::refusals::text::is_unprintable;
+use tidegate_model::rejections::text::is_unprintable;
 use tidegate_settings::{CRATE_PREFIX, DirectiveError, LogFormat, LogSettings, TARGET_PREFIX};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
@@ -32,7 +32,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
-use fields::Fields;
+use fields::FieldFormatter;
 pub use file::LogFile;
 
 /// Log lines that may wait for the reader of standard error.
@@ -94,12 +94,12 @@ pub struct LevelSwitch {
 
 /// Directives that were checked.
 #[derive(Debug)]
-pub struct Directives {
+pub struct LogDirectives {
     filter: Targets,
     directives: String,
 }
 
-impl Directives {
+impl LogDirectives {
     /// The directives as they were written.
     pub fn as_str(&self) -> &str {
         &self.directives
@@ -111,13 +111,13 @@ impl LevelSwitch {
     ///
     /// # Errors
     /// When they do not parse.
-    pub fn prepare(&self, directives: &str) -> Result<Directives, LogError> {
+    pub fn prepare(&self, directives: &str) -> Result<LogDirectives, LogError> {
         let directives = self.variable.as_deref().unwrap_or(directives);
-        Ok(Directives { filter: filter("log.level", directives)?, directives: directives.to_owned() })
+        Ok(LogDirectives { filter: filter("log.level", directives)?, directives: directives.to_owned() })
     }
 
     /// Puts directives into force.
-    pub fn set(&self, level: Directives) {
+    pub fn set(&self, level: LogDirectives) {
         if let Some(handle) = &self.handle {
             // Replace the log filter. Ignore the error, which occurs only once the log has shut down.
             let _ = handle.reload(level.filter);
@@ -173,13 +173,13 @@ pub fn start(
     }
     let columns = if settings.format == LogFormat::Auto { terminal::columns() } else { None };
     let layer = match columns {
-        Some(columns) => terminal::Terminal { lines: to_stderr, columns }.boxed(),
+        Some(columns) => terminal::TerminalLayer { lines: to_stderr, columns }.boxed(),
         None => layer(format, io::stderr().is_terminal(), to_stderr),
     };
     let (filter, handle) = reload::Layer::new(filter);
     guard.level = Some(LevelSwitch { handle: Some(handle), variable: level.map(str::to_owned) });
     let subscriber = tracing_subscriber::registry().with(filter).with(layer).with(file_layer);
-    subscriber.with(last_lines::LastLines).try_init().map_err(|_| LogError::StartedBefore)?;
+    subscriber.with(last_lines::LastLinesLayer).try_init().map_err(|_| LogError::StartedBefore)?;
     Ok(guard)
 }
 
@@ -210,9 +210,9 @@ where
         LogFormat::Json => layer.json().flatten_event(true).with_ansi(false).boxed(),
         LogFormat::Journald => {
             let compact = Format::default().compact().without_time().with_ansi(false);
-            layer.with_ansi(false).fmt_fields(Fields).event_format(Prioritised(compact)).boxed()
+            layer.with_ansi(false).fmt_fields(FieldFormatter).event_format(Prioritised(compact)).boxed()
         }
-        LogFormat::Human | LogFormat::Auto => layer.with_ansi(colours).fmt_fields(Fields).boxed(),
+        LogFormat::Human | LogFormat::Auto => layer.with_ansi(colours).fmt_fields(FieldFormatter).boxed(),
     }
 }
 

@@ -20,7 +20,7 @@ use super::fields::text_of;
 const READY: &str = "ready";
 
 /// The tracing layer that writes wrapped lines to a terminal.
-pub(super) struct Terminal {
+pub(super) struct TerminalLayer {
     pub lines: Lines,
     pub columns: usize,
 }
@@ -32,7 +32,7 @@ pub(super) fn columns() -> Option<usize> {
     Some(usize::from(size.ws_col).max(COLUMNS))
 }
 
-impl<S: Subscriber> Layer<S> for Terminal {
+impl<S: Subscriber> Layer<S> for TerminalLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let level = *event.metadata().level();
         let text = text_of(event);

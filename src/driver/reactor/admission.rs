@@ -1,6 +1,6 @@
 //! Admission: connection limits that apply before the client is known, and counts of rejections.
 //!
-//! Each connection holds a [`Pass`] from the end of its handshakes. The handshake thread shares the counts.
+//! Each connection holds a [`ConnectionPermit`] from the end of its handshakes. The handshake thread shares the counts.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ const RESERVED_HANDSHAKES: usize = 100;
 
 /// Counts of connections that were rejected or delayed before their login, since the process started.
 #[derive(Debug, Default)]
-pub struct Refusals {
+pub struct RejectionCounters {
     /// The listener's bound was reached.
     pub listener_full: AtomicU64,
     /// The bound of the peer's address was reached.
@@ -35,7 +35,7 @@ pub struct Refusals {
     pub accept_delayed: AtomicU64,
 }
 
-impl Refusals {
+impl RejectionCounters {
     /// The counts by their names.
     pub(crate) fn by_cause(&self) -> [(&'static str, u64); 8] {
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -52,10 +52,10 @@ impl Refusals {
     }
 
     /// Counts a connection that was rejected at this bound.
-    pub(crate) fn count_full(&self, full: Full) {
+    pub(crate) fn count_full(&self, full: ConnectionLimitError) {
         match full {
-            Full::Listener { .. } => count(&self.listener_full),
-            Full::Address { .. } => count(&self.address_full),
+            ConnectionLimitError::Listener { .. } => count(&self.listener_full),
+            ConnectionLimitError::Address { .. } => count(&self.address_full),
         }
     }
 }
@@ -73,7 +73,7 @@ struct Counts {
 
 /// The connection limits per listener and per address, with the current counts.
 #[derive(Debug)]
-pub struct Gate {
+pub struct ConnectionGate {
     /// Each listener's `connections_max`, by its index.
     listeners_max: Vec<Option<u32>>,
     per_address_max: Option<u32>,
@@ -81,12 +81,12 @@ pub struct Gate {
     descriptors: Option<u64>,
     counts: Mutex<Counts>,
     /// The counts of rejected connections.
-    pub refusals: Refusals,
+    pub rejections: RejectionCounters,
 }
 
 /// The connection limit that rejects a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Full {
+pub enum ConnectionLimitError {
     #[error("there are {max} connections to this listener, as many as its connections_max allows")]
     Listener { listener: u16, max: u32 },
     #[error(
@@ -95,7 +95,7 @@ pub enum Full {
     Address { address: IpAddr, max: u32 },
 }
 
-impl Full {
+impl ConnectionLimitError {
     pub(crate) fn limit(self) -> ConnectionLimit {
         match self {
             Self::Listener { listener, .. } => ConnectionLimit::Listener(listener),
@@ -106,13 +106,13 @@ impl Full {
 
 /// Counts one connection towards the limits until it is dropped.
 #[derive(Debug)]
-pub struct Pass {
-    gate: Arc<Gate>,
+pub struct ConnectionPermit {
+    gate: Arc<ConnectionGate>,
     listener: Option<u16>,
     address: Option<IpAddr>,
 }
 
-impl Gate {
+impl ConnectionGate {
     pub fn new(listeners: &[Listener], limits: &BrokerConfig, descriptors: Option<u64>) -> Self {
         let counts = Counts { listeners: vec![0; listeners.len()], ..Counts::default() };
         Self {
@@ -120,7 +120,7 @@ impl Gate {
             per_address_max: limits.connections_per_address_max,
             descriptors,
             counts: Mutex::new(counts),
-            refusals: Refusals::default(),
+            rejections: RejectionCounters::default(),
         }
     }
 
@@ -129,20 +129,24 @@ impl Gate {
     /// # Errors
     /// A bound is reached. That of the address comes first, so that an address at its bound displaces no
     /// connection of another address.
-    pub(crate) fn enter(self: &Arc<Self>, listener: u16, address: Option<IpAddr>) -> Result<Box<Pass>, Full> {
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        listener: u16,
+        address: Option<IpAddr>,
+    ) -> Result<Box<ConnectionPermit>, ConnectionLimitError> {
         let listener_max = self.listeners_max.get(usize::from(listener)).copied().flatten();
         self.counts().all += 1;
-        let mut pass = Pass { gate: Arc::clone(self), listener: None, address: None };
+        let mut pass = ConnectionPermit { gate: Arc::clone(self), listener: None, address: None };
         if let (Some(max), Some(address)) = (self.per_address_max, address) {
             let address = address.to_canonical();
             if !take_place(self.counts().addresses.entry(address).or_default(), max) {
-                return Err(Full::Address { address, max });
+                return Err(ConnectionLimitError::Address { address, max });
             }
             pass.address = Some(address);
         }
         if let Some(max) = listener_max {
             if !take_place(&mut self.counts().listeners[usize::from(listener)], max) {
-                return Err(Full::Listener { listener, max });
+                return Err(ConnectionLimitError::Listener { listener, max });
             }
             pass.listener = Some(listener);
         }
@@ -171,7 +175,7 @@ fn take_place(taken: &mut u32, max: u32) -> bool {
     true
 }
 
-impl Drop for Pass {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut counts = self.gate.counts();
         counts.all -= 1;
@@ -195,11 +199,11 @@ mod tests {
 
     use super::*;
 
-    fn gate(listener: Option<u32>, address: Option<u32>) -> Arc<Gate> {
+    fn gate(listener: Option<u32>, address: Option<u32>) -> Arc<ConnectionGate> {
         let mut settings = Settings::default();
         settings.listeners[0].connections_max = listener;
         settings.limits.connections_per_address_max = address;
-        Arc::new(Gate::new(&settings.listeners, &settings.limits, Some(1000)))
+        Arc::new(ConnectionGate::new(&settings.listeners, &settings.limits, Some(1000)))
     }
 
     #[test]
@@ -218,8 +222,8 @@ mod tests {
         let gate = gate(Some(2), Some(1));
         let first = gate.enter(0, here).unwrap();
         let second = gate.enter(0, there).unwrap();
-        assert!(matches!(gate.enter(0, here), Err(Full::Address { max: 1, .. })));
-        assert!(matches!(gate.enter(0, None), Err(Full::Listener { max: 2, .. })));
+        assert!(matches!(gate.enter(0, here), Err(ConnectionLimitError::Address { max: 1, .. })));
+        assert!(matches!(gate.enter(0, None), Err(ConnectionLimitError::Listener { max: 2, .. })));
         drop((first, second));
         assert!(gate.counts().addresses.is_empty());
         assert!(gate.enter(0, here).is_ok());

@@ -6,13 +6,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tidegate_model::ConnId;
-use tidegate_net::hub::{Hub, Turn};
+use tidegate_net::hub::{Hub, ReadOutcome};
 use tokio::io::ReadBuf;
 use tokio::time::{Instant, timeout_at};
 
 use super::flush::flush_now;
-use super::{PeerIo, Reactor, SharedLayers};
-use crate::transport::Decoded;
+use super::{ConnectionWriter, Reactor, SharedLayers};
+use crate::transport::DecodedInput;
 use crate::transport::stream::ReadHalf;
 
 /// How long a publisher waits for the peers that it writes to. After that a peer that still lags loses QoS 0
@@ -26,7 +26,7 @@ const LINGER: Duration = Duration::from_secs(5);
 
 /// The state that a socket brings from its handshakes.
 #[derive(Debug)]
-pub struct Incoming {
+pub struct HandshakeRemainder {
     /// The TLS and WebSocket state; `None` if the connection has neither.
     pub layers: Option<SharedLayers>,
     /// The bytes that were already read from the socket.
@@ -35,7 +35,7 @@ pub struct Incoming {
 
 enum Read {
     /// The number of bytes that were handled, and what the reader does next.
-    Bytes(usize, Turn),
+    Bytes(usize, ReadOutcome),
     /// Nothing was read, because the store is too far behind.
     Paused,
     /// End of file, or an error.
@@ -49,20 +49,20 @@ pub async fn serve(reactor: Rc<Reactor>, id: ConnId, mut read: ReadHalf, layers:
     let mut turn_bytes = 0;
     loop {
         match poll_fn(|cx| poll_turn(&reactor, id, &mut read, layers.as_ref(), cx)).await {
-            Read::Bytes(_, Turn::End) => break Box::pin(linger(&reactor, id, &mut read)).await,
-            Read::Bytes(_, Turn::Congested) => {
+            Read::Bytes(_, ReadOutcome::End) => break Box::pin(linger(&reactor, id, &mut read)).await,
+            Read::Bytes(_, ReadOutcome::Congested) => {
                 turn_bytes = 0;
                 Box::pin(wait_for_drain(&reactor)).await;
             }
-            Read::Bytes(_, Turn::Blocked) => {
-                if Box::pin(wait_for_answer(&reactor, id, &read)).await == Waited::Broken {
+            Read::Bytes(_, ReadOutcome::Blocked) => {
+                if Box::pin(wait_until_unblocked(&reactor, id, &read)).await == Waited::Broken {
                     break;
                 }
                 if reactor.hub.borrow().is_ending(id) {
                     break Box::pin(linger(&reactor, id, &mut read)).await;
                 }
             }
-            Read::Bytes(bytes, Turn::Continue) => {
+            Read::Bytes(bytes, ReadOutcome::Continue) => {
                 turn_bytes += bytes;
                 if turn_bytes >= reactor.hub.borrow().turn_bytes_max(id) {
                     // Yield to other connections and to the flusher, since this one has read its share and may
@@ -108,7 +108,7 @@ fn poll_turn(
         return Poll::Ready(Read::Bytes(0, turn));
     }
     if hub.queue_for_reading(id, || reactor.now()) {
-        return Poll::Ready(Read::Bytes(0, Turn::Blocked));
+        return Poll::Ready(Read::Bytes(0, ReadOutcome::Blocked));
     }
 
     let mut scratch = reactor.scratch.borrow_mut();
@@ -160,7 +160,7 @@ fn poll_in_place(
 }
 
 #[inline]
-fn receive(reactor: &Reactor, hub: &mut Hub, id: ConnId, bytes: &[u8]) -> Turn {
+fn receive(reactor: &Reactor, hub: &mut Hub, id: ConnId, bytes: &[u8]) -> ReadOutcome {
     let now = reactor.now();
     let turn = hub.received(id, bytes, now);
     reactor.submit_if_large(hub, now);
@@ -173,7 +173,7 @@ fn receive_through(
     id: ConnId,
     layers: &SharedLayers,
     wire: &mut [u8],
-) -> Turn {
+) -> ReadOutcome {
     let mut plain = reactor.plain.borrow_mut();
     let mut layers = layers.borrow_mut();
     let decoded = layers.decode(wire, &mut plain);
@@ -194,8 +194,8 @@ pub(crate) fn receive_early(reactor: &Reactor, id: ConnId, layers: &SharedLayers
     }
 }
 
-fn receive_decoded(reactor: &Reactor, hub: &mut Hub, id: ConnId, decoded: &Decoded<'_>) -> Turn {
-    let mut turn = Turn::Continue;
+fn receive_decoded(reactor: &Reactor, hub: &mut Hub, id: ConnId, decoded: &DecodedInput<'_>) -> ReadOutcome {
+    let mut turn = ReadOutcome::Continue;
     if !decoded.bytes.is_empty() {
         turn = receive(reactor, hub, id, decoded.bytes);
     }
@@ -206,12 +206,12 @@ fn receive_decoded(reactor: &Reactor, hub: &mut Hub, id: ConnId, decoded: &Decod
 }
 
 /// Handles the end of input. What the peer sent before is still processed, even if that must wait.
-fn receive_end(reactor: &Reactor, hub: &mut Hub, id: ConnId) -> Turn {
+fn receive_end(reactor: &Reactor, hub: &mut Hub, id: ConnId) -> ReadOutcome {
     if hub.is_blocked(id) {
-        return Turn::Blocked;
+        return ReadOutcome::Blocked;
     }
     hub.lost(id, reactor.now());
-    Turn::End
+    ReadOutcome::End
 }
 
 async fn wait_for_drain(reactor: &Rc<Reactor>) {
@@ -231,19 +231,19 @@ async fn wait_for_drain(reactor: &Rc<Reactor>) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Waited {
     /// The reader may go on.
-    Answered,
+    Unblocked,
     /// The connection is broken.
     Broken,
 }
 
-async fn wait_for_answer(reactor: &Reactor, id: ConnId, read: &ReadHalf) -> Waited {
-    let Some(peer) = reactor.peer(id) else { return Waited::Answered };
-    let PeerIo::Socket { resume, .. } = &*peer else { return Waited::Answered };
+async fn wait_until_unblocked(reactor: &Reactor, id: ConnId, read: &ReadHalf) -> Waited {
+    let Some(peer) = reactor.peer(id) else { return Waited::Unblocked };
+    let ConnectionWriter::Socket { resume, .. } = &*peer else { return Waited::Unblocked };
     let mut is_broken = false;
     while reactor.hub.borrow().is_blocked(id) {
         // Give up on a broken connection only if it is held. One that waits for a reply gets it soon, and the
         // packets that it sent before it broke must still be handled.
-        if is_broken && reactor.hub.borrow().slots().is_held(id) {
+        if is_broken && reactor.hub.borrow().slots().is_blocked_or_paused(id) {
             return Waited::Broken;
         }
         tokio::select! {
@@ -252,7 +252,7 @@ async fn wait_for_answer(reactor: &Reactor, id: ConnId, read: &ReadHalf) -> Wait
             () = read.broken(), if !is_broken => is_broken = true,
         }
     }
-    Waited::Answered
+    Waited::Unblocked
 }
 
 /// Lets the last bytes out, then reads and discards until the peer has closed too: closing a socket with

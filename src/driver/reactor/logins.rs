@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 use tidegate_access::Login;
-use tidegate_access::logins::{Done, Job, LoginResult};
+use tidegate_access::logins::{LoginJob, LoginJobResult, LoginResult};
 use tidegate_access::password::HashMemory;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, warn};
@@ -38,8 +38,8 @@ pub fn threads() -> usize {
 
 /// The channels to one login thread.
 struct Worker {
-    jobs: SyncSender<Job>,
-    done: mpsc::Receiver<Done>,
+    jobs: SyncSender<LoginJob>,
+    done: mpsc::Receiver<LoginJobResult>,
 }
 
 /// Runs the hub's jobs for ever, one at a time. There is one such task for each thread.
@@ -92,7 +92,7 @@ pub(crate) async fn check_operator(
 
 /// Runs a login job on the worker's thread. If no thread can be spawned, the job runs here and blocks all
 /// clients.
-async fn check(worker: &mut Option<Worker>, job: Job) -> Done {
+async fn check(worker: &mut Option<Worker>, job: LoginJob) -> LoginJobResult {
     if worker.is_none() {
         match Worker::start() {
             Ok(started) => *worker = Some(started),
@@ -122,14 +122,14 @@ impl Worker {
 }
 
 /// The loop of a login thread. It ends when the broker thread drops the channels.
-fn work(waiting: &Receiver<Job>, results: &mpsc::Sender<Done>) {
+fn work(waiting: &Receiver<LoginJob>, results: &mpsc::Sender<LoginJobResult>) {
     // Lower this thread's priority. On Linux, `setpriority` affects only the calling thread.
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
         debug!(%error, "passwords are checked with the usual priority");
     }
     let mut memory = HashMemory::default();
     loop {
-        memory.keep(KEPT_BYTES_MAX);
+        memory.free_if_above(KEPT_BYTES_MAX);
         let job = match waiting.recv_timeout(IDLE) {
             Err(RecvTimeoutError::Timeout) => {
                 memory = HashMemory::default();

@@ -1,4 +1,4 @@
-//! Wakes one task of the same thread. Each read wakes the flusher, and tokio's `Notify` takes three locks for
+//! Wakes one task of the same thread. Each read wakes the flusher, and tokio's `EventNotifier` takes three locks for
 //! that.
 
 use std::cell::Cell;

@@ -4,17 +4,17 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use tidegate_access::RuleSet;
-use tidegate_access::policy::{Access, ListenerAccess};
+use tidegate_access::policy::{AccessConfig, ListenerAccess};
 use tidegate_admin::request::reload::ReloadScope;
 use tidegate_model::expected::ExpectedDevice;
-use tidegate_settings::last_good::{Accepted, Loader, Texts};
-use tidegate_settings::{KeyHashes, Listener, Loaded, Settings, SettingsError, unknown_listener};
+use tidegate_settings::last_good::{AcceptedConfig, ConfigTexts, LastGoodLoader};
+use tidegate_settings::{KeyHashes, Listener, LoadedConfig, Settings, SettingsError, unknown_listener};
 
-use super::Reload;
+use super::ReloadContext;
 
 /// The gateway that is reloaded.
-pub(super) struct Running {
-    pub reload: Reload,
+pub(super) struct RunningGateway {
+    pub reload: ReloadContext,
     /// What the process was started with. Its listeners are the open ones.
     pub started_with: Arc<Settings>,
     /// The ACL in force.
@@ -22,8 +22,8 @@ pub(super) struct Running {
 }
 
 /// The files that a reload puts into force.
-pub(super) struct Reread {
-    pub accepted: Accepted,
+pub(super) struct ReloadedFiles {
+    pub accepted: AcceptedConfig,
     pub expected: Vec<ExpectedDevice>,
     /// The sections that have changed since the start, and are read only then.
     pub needs_restart: Vec<String>,
@@ -33,41 +33,41 @@ pub(super) struct Reread {
     pub has_mistake: bool,
 }
 
-impl Running {
+impl RunningGateway {
     /// # Errors
     /// If not even the texts in force load any more.
-    pub(super) fn read(&self, scope: ReloadScope) -> Result<Reread, SettingsError> {
-        let Reload { load, in_force, .. } = &self.reload;
+    pub(super) fn read(&self, scope: ReloadScope) -> Result<ReloadedFiles, SettingsError> {
+        let ReloadContext { load, in_force, .. } = &self.reload;
         let first_misfit = OnceCell::new();
-        let check = |loaded: &Loaded, access: &mut Access| {
+        let check = |loaded: &LoadedConfig, access: &mut AccessConfig| {
             self.fit_to_listeners(&loaded.settings, access).inspect_err(|misfit| {
                 first_misfit.get_or_init(|| (misfit.clone(), self.needs_restart(&loaded.settings)));
             })
         };
-        let loader = Loader { load: &**load, check: &check };
+        let loader = LastGoodLoader { load: &**load, check: &check };
         let mut accepted = match scope {
             ReloadScope::All => loader.accept(self.load_on_disk(), in_force)?,
             ReloadScope::Users => loader.accept_users(in_force)?,
         };
 
-        let Accepted { loaded, access, refusal, .. } = &mut accepted;
+        let AcceptedConfig { loaded, access, rejection, .. } = &mut accepted;
         if scope == ReloadScope::All {
             loaded.warnings.extend((self.reload.warnings)(&loaded.settings, access));
         }
-        let misfit = first_misfit.into_inner().filter(|(misfit, _)| Some(misfit) == refusal.as_ref());
-        let has_mistake = refusal.is_some() && misfit.is_none();
+        let misfit = first_misfit.into_inner().filter(|(misfit, _)| Some(misfit) == rejection.as_ref());
+        let has_mistake = rejection.is_some() && misfit.is_none();
         let needs_restart =
             misfit.map_or_else(|| self.needs_restart(&loaded.settings), |(_, sections)| sections);
         let mut needs_restart_keys = self.reload.keys_at_start.changed_in(&KeyHashes::of(loaded));
-        needs_restart_keys.retain(|key| Reload::is_restart_key(key, &needs_restart));
+        needs_restart_keys.retain(|key| ReloadContext::is_restart_key(key, &needs_restart));
         let expected = loaded.settings.expected_devices(access);
-        Ok(Reread { accepted, expected, needs_restart, needs_restart_keys, has_mistake })
+        Ok(ReloadedFiles { accepted, expected, needs_restart, needs_restart_keys, has_mistake })
     }
 
     /// The configuration on disk, unless its memory sum exceeds its budget, or no start could open one of its new
     /// listeners. That would replace a copy on which the gateway starts by one on which it does not.
-    fn load_on_disk(&self) -> Result<Loaded, SettingsError> {
-        let loaded = (self.reload.load)(&Texts::default())?;
+    fn load_on_disk(&self) -> Result<LoadedConfig, SettingsError> {
+        let loaded = (self.reload.load)(&ConfigTexts::default())?;
         if let Some(error) = loaded.over_budget {
             return Err(error);
         }
@@ -78,11 +78,11 @@ impl Running {
     }
 
     fn needs_restart(&self, new: &Settings) -> Vec<String> {
-        Reload::needs_restart(&self.started_with, new)
+        ReloadContext::needs_restart(&self.started_with, new)
     }
 
     /// Gives `access` the open listeners, which change only at a restart.
-    fn fit_to_listeners(&self, new: &Settings, access: &mut Access) -> Result<(), SettingsError> {
+    fn fit_to_listeners(&self, new: &Settings, access: &mut AccessConfig) -> Result<(), SettingsError> {
         let mut acls = self.rules.iter().chain(&access.rules.rules);
         if acls.any(|acl| acl.is_converted_for_listeners()) && self.strands_a_listener(new) {
             let what = "the listeners that the ACL depends on have changed; restart the gateway";

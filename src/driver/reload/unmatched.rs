@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use tidegate_admin::request::reload::UnmatchedMessages;
-use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::queue_names::UNMATCHED_SUFFIX;
-use tidegate_model::status::NoRule;
+use tidegate_model::bridge::BRIDGE_PREFIX;
+use tidegate_model::bridge::queue_names::UNMATCHED_SUFFIX;
+use tidegate_model::status::RemovedRuleBacklog;
 
 use crate::reactor::Reactor;
 
@@ -32,8 +32,8 @@ pub(super) async fn counted(reactor: &Reactor) -> Vec<UnmatchedMessages> {
     }
 }
 
-fn reported(bridge: &str, no_rule: NoRule) -> UnmatchedMessages {
-    let NoRule { filters, messages, at_least } = no_rule;
-    let queue = format!("{LINK_PREFIX}{bridge}{UNMATCHED_SUFFIX}");
+fn reported(bridge: &str, no_rule: RemovedRuleBacklog) -> UnmatchedMessages {
+    let RemovedRuleBacklog { filters, messages, at_least } = no_rule;
+    let queue = format!("{BRIDGE_PREFIX}{bridge}{UNMATCHED_SUFFIX}");
     UnmatchedMessages { queue, filters, messages, counting: at_least }
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tidegate_admin::fleet::responder;
-use tidegate_broker::links::remote_requests::RemoteRequest;
+use tidegate_broker::bridges::remote_requests::RemoteRequest;
 
 use crate::reactor::Reactor;
 
@@ -16,16 +16,17 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub async fn serve(reactor: Rc<Reactor>, socket: PathBuf) {
     loop {
         reactor.remote_request.notified().await;
-        let asks: Vec<RemoteRequest> = reactor.hub.borrow_mut().broker_mut().links_mut().take_requests();
+        let asks: Vec<RemoteRequest> =
+            reactor.hub.borrow_mut().broker_mut().bridge_services_mut().take_requests();
         for ask in asks {
             let socket = socket.clone();
-            let answer =
-                tokio::task::spawn_blocking(move || (responder::answer(&ask.message, &socket), ask.link))
+            let response =
+                tokio::task::spawn_blocking(move || (responder::respond(&ask.message, &socket), ask.link))
                     .await;
-            if let Ok((Some(answer), link)) = answer {
+            if let Ok((Some(response), link)) = response {
                 let now = reactor.now();
                 let mut hub = reactor.hub.borrow_mut();
-                hub.broker_mut().answer_ask(&link, &answer);
+                hub.broker_mut().respond_to_request(&link, &response);
                 hub.finish_turn(now);
                 drop(hub);
                 reactor.flush.wake();

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tidegate_admin::report::sys_topics::SysTopics;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::status::Reporter;
+use super::status::StatusReporter;
 use crate::reactor::Reactor;
 
 /// Publishes to all subscribers at most every `interval`.
-pub async fn run(reactor: Rc<Reactor>, reporter: Rc<Reporter>, interval: Duration) {
+pub async fn run(reactor: Rc<Reactor>, reporter: Rc<StatusReporter>, interval: Duration) {
     reactor.hub.borrow_mut().broker_mut().enable_sys();
     let mut topics = SysTopics::default();
     // Delay the first tick by one interval, since new `$SYS` subscriptions get their values at once anyway.
@@ -26,7 +26,7 @@ pub async fn run(reactor: Rc<Reactor>, reporter: Rc<Reporter>, interval: Duratio
     }
 }
 
-fn publish(reactor: &Reactor, reporter: &Reporter, topics: &mut SysTopics, to_everybody: bool) {
+fn publish(reactor: &Reactor, reporter: &StatusReporter, topics: &mut SysTopics, to_everybody: bool) {
     let now = reactor.now();
     let mut hub = reactor.hub.borrow_mut();
     let broker = hub.broker();

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use tidegate_admin::report::overview::Medium;
+use tidegate_admin::report::overview::StorageMedium;
 use tidegate_model::status::BacklogSnapshot;
-use tidegate_store::{Volatile, volatile};
+use tidegate_store::{VolatileStorage, volatile};
 
 /// The path of the store's file and of each available backlog file, and what keeps it in RAM.
 #[derive(Debug)]
-pub(super) struct VolatileFiles(BTreeMap<String, Option<Volatile>>);
+pub(super) struct VolatileFiles(BTreeMap<String, Option<VolatileStorage>>);
 
 impl VolatileFiles {
     pub(super) fn new(store: &Path) -> Self {
@@ -20,7 +20,7 @@ impl VolatileFiles {
     }
 
     /// Examines the backlog files that have become available, and forgets those that are not.
-    pub(super) fn note(&mut self, backlogs: &[BacklogSnapshot]) {
+    pub(super) fn refresh(&mut self, backlogs: &[BacklogSnapshot]) {
         for BacklogSnapshot { file, away, .. } in backlogs {
             if away.is_some() {
                 self.0.remove(file);
@@ -32,15 +32,15 @@ impl VolatileFiles {
 
     /// The paths of the files that are in an overlay.
     pub(super) fn overlaid(&self) -> Vec<String> {
-        let overlaid = self.0.iter().filter(|(_, place)| **place == Some(Volatile::Overlay));
+        let overlaid = self.0.iter().filter(|(_, place)| **place == Some(VolatileStorage::Overlay));
         overlaid.map(|(file, _)| file.clone()).collect()
     }
 
-    pub(super) fn medium(&self) -> Medium {
+    pub(super) fn medium(&self) -> StorageMedium {
         match self.0.values().flatten().count() {
-            0 => Medium::Disk,
-            in_ram if in_ram == self.0.len() => Medium::Ram,
-            _ => Medium::Mixed,
+            0 => StorageMedium::Disk,
+            in_ram if in_ram == self.0.len() => StorageMedium::Ram,
+            _ => StorageMedium::Mixed,
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
 
 #[derive(Debug)]
-pub enum Stream {
+pub enum ClientSocket {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
@@ -34,12 +34,12 @@ pub enum WriteHalf {
 
 /// A socket that is registered with no event loop, on its way to another thread.
 #[derive(Debug)]
-pub enum Detached {
+pub enum DetachedSocket {
     Tcp(std::net::TcpStream),
     Unix(std::os::unix::net::UnixStream),
 }
 
-impl Stream {
+impl ClientSocket {
     /// Splits the socket into a half for the reading task and one for the flusher.
     pub fn split(self) -> (ReadHalf, WriteHalf) {
         match self {
@@ -71,28 +71,28 @@ impl Stream {
     ///
     /// # Errors
     /// If the deregistration fails.
-    pub fn detach(self) -> io::Result<Detached> {
+    pub fn detach(self) -> io::Result<DetachedSocket> {
         Ok(match self {
-            Self::Tcp(stream) => Detached::Tcp(stream.into_std()?),
-            Self::Unix(stream) => Detached::Unix(stream.into_std()?),
+            Self::Tcp(stream) => DetachedSocket::Tcp(stream.into_std()?),
+            Self::Unix(stream) => DetachedSocket::Unix(stream.into_std()?),
         })
     }
 }
 
-impl Detached {
+impl DetachedSocket {
     /// Registers the socket with this thread's event loop.
     ///
     /// # Errors
     /// If the registration fails.
-    pub fn attach(self) -> io::Result<Stream> {
+    pub fn attach(self) -> io::Result<ClientSocket> {
         Ok(match self {
-            Self::Tcp(stream) => Stream::Tcp(TcpStream::from_std(stream)?),
-            Self::Unix(stream) => Stream::Unix(UnixStream::from_std(stream)?),
+            Self::Tcp(stream) => ClientSocket::Tcp(TcpStream::from_std(stream)?),
+            Self::Unix(stream) => ClientSocket::Unix(UnixStream::from_std(stream)?),
         })
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for ClientSocket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buf),
@@ -101,7 +101,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for ClientSocket {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_write(cx, bytes),

@@ -68,7 +68,7 @@ impl LoadFailure {
     }
 
     /// Whether the attempts have failed for longer than a renewal takes.
-    pub(crate) fn is_lasting(&self) -> bool {
+    pub(crate) fn is_persistent(&self) -> bool {
         self.last.duration_since(self.first) >= RENEWAL_TIME_MAX
     }
 }
@@ -98,7 +98,7 @@ mod tests {
         let first = LoadFailure::new(&error("a.key"), None, start);
         let second = LoadFailure::new(&error("a.key"), Some(&first), start + CHECK_INTERVAL);
         let third = LoadFailure::new(&error("b.key"), Some(&second), start + 2 * CHECK_INTERVAL);
-        assert_eq!([&first, &second, &third].map(LoadFailure::is_lasting), [false, false, true]);
+        assert_eq!([&first, &second, &third].map(LoadFailure::is_persistent), [false, false, true]);
         assert_eq!(&*third.files, "s.pem with b.key");
     }
 }

@@ -61,7 +61,7 @@ impl TlsMachine {
     }
 
     /// Whether the server has responded to a ClientHello.
-    pub(crate) fn has_answered(&self) -> bool {
+    pub(crate) fn has_responded(&self) -> bool {
         self.connection.protocol_version().is_some()
     }
 

@@ -42,7 +42,7 @@ fn pair(change: impl FnOnce(&mut CertificateParams)) -> (String, String) {
 #[test]
 fn a_certificate_of_version_1_is_used_with_a_warning() {
     Files::new(OLD.as_bytes(), OLD_KEY.as_bytes()).load().unwrap();
-    let doubts = pem_warnings(OLD, Some(Holder::Server));
+    let doubts = pem_warnings(OLD, Some(TlsSide::Server));
     assert!(doubts[0].contains("X.509 version 1"), "{doubts:?}");
     let (other, _) = pair(|_| {});
     assert!(Files::new(other.as_bytes(), OLD_KEY.as_bytes()).complaint().contains("another certificate"));
@@ -51,7 +51,7 @@ fn a_certificate_of_version_1_is_used_with_a_warning() {
 #[test]
 fn names_and_dates_are_checked() {
     let doubts =
-        |change: fn(&mut CertificateParams)| pem_warnings(&pair(change).0, Some(Holder::Server)).join(" ");
+        |change: fn(&mut CertificateParams)| pem_warnings(&pair(change).0, Some(TlsSide::Server)).join(" ");
     assert_eq!(doubts(|_| {}), "");
     assert!(doubts(|params| params.subject_alt_names.clear()).contains("common name only"));
     assert!(doubts(|params| params.not_after = date_time_ymd(2020, 1, 1)).contains("has expired"));

@@ -58,14 +58,14 @@ pub fn verify_tls13_signature(
 }
 
 /// The three outer parts of a certificate or a CRL (RFC 5280, sections 4.1.1 and 5.1.1).
-pub(super) struct Signed<'a> {
+pub(super) struct SignedDer<'a> {
     /// What was signed, with its tag and length.
     body: &'a [u8],
     algorithm_id: &'a [u8],
     signature: Cow<'a, [u8]>,
 }
 
-impl<'a> Signed<'a> {
+impl<'a> SignedDer<'a> {
     /// Splits `der`, whose outer encoding rustls has checked.
     pub(super) fn split(der: &'a [u8]) -> Option<Self> {
         let Ok(([], whole)) = Any::from_der(der) else { return None };
@@ -80,7 +80,7 @@ impl<'a> Signed<'a> {
         self.algorithms().next().is_some()
     }
 
-    pub(super) fn is_by(&self, ca: &X509Certificate<'_>) -> bool {
+    pub(super) fn is_signed_by(&self, ca: &X509Certificate<'_>) -> bool {
         self.algorithms().any(|algorithm| has_signed(ca, algorithm, self.body, &self.signature))
     }
 

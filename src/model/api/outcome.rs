@@ -104,12 +104,12 @@ pub enum TransactOutcome {
     LimitExceeded,
     /// A message of the transaction may not be published. A commit has then ended the transaction without
     /// effect; after an `Act`, the transaction can only be aborted.
-    Refused(PublishOutcome),
+    Rejected(PublishOutcome),
 }
 
 /// Why a connection request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Refusal {
+pub enum LoginRejection {
     /// The client identifier is too long.
     ClientIdInvalid,
     /// The client identifier is empty, and the listener requires one.

@@ -7,8 +7,8 @@
 
 use super::{BrokerConfig, QueueDef, QueueLimits, QueueRule};
 use crate::Priority;
+use crate::bridge::BRIDGE_PREFIX;
 use crate::glob::pattern_matches;
-use crate::link::LINK_PREFIX;
 use crate::topic::QUEUE_PREFIX;
 
 /// One field of [`QueueLimits`].
@@ -72,7 +72,7 @@ impl LimitKey {
 
 /// A `[[bridge_queue]]`: some limits for the queues of bridges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BridgeQueueTable {
+pub struct BridgeQueueLimits {
     /// The bridge that it selects, with all its shards. `None`: every bridge.
     pub bridge: Option<Box<str>>,
     /// The priority that it selects; the normal one includes the queue of `live_first`. `None`: every one.
@@ -83,11 +83,11 @@ pub struct BridgeQueueTable {
     pub limits: QueueLimits,
 }
 
-impl BridgeQueueTable {
+impl BridgeQueueLimits {
     /// Whether both selectors fit the queue.
-    pub fn selects(&self, queue: &BridgeQueue<'_>) -> bool {
+    pub fn selects(&self, queue: &BridgeQueueName<'_>) -> bool {
         self.bridge.as_deref().is_none_or(|bridge| bridge == queue.bridge())
-            && self.priority.is_none_or(|priority| priority == queue.priority.of_rules())
+            && self.priority.is_none_or(|priority| priority == queue.priority.configured())
     }
 
     /// The higher one wins. A priority counts more than a bridge, so that a bridge's limit spares its alarms.
@@ -98,7 +98,7 @@ impl BridgeQueueTable {
 
 /// The name of one queue of a bridge, such as `$bridge/dc/a:high`, taken apart.
 #[derive(Clone, Copy, Debug)]
-pub struct BridgeQueue<'a> {
+pub struct BridgeQueueName<'a> {
     name: &'a str,
     /// The name without its priority: `$bridge/dc/a`.
     pub link: &'a str,
@@ -108,25 +108,25 @@ pub struct BridgeQueue<'a> {
     pub priority: Priority,
 }
 
-impl<'a> BridgeQueue<'a> {
+impl<'a> BridgeQueueName<'a> {
     /// `None`: the queue is not a bridge's.
     pub fn parse(name: &'a str) -> Option<Self> {
         let (link, priority) = Priority::split(name)?;
-        let shard_at = link.strip_prefix(LINK_PREFIX)?.find('/');
-        let whole_bridge = shard_at.map_or(link, |at| &link[..LINK_PREFIX.len() + at]);
+        let shard_at = link.strip_prefix(BRIDGE_PREFIX)?.find('/');
+        let whole_bridge = shard_at.map_or(link, |at| &link[..BRIDGE_PREFIX.len() + at]);
         Some(Self { name, link, whole_bridge, priority })
     }
 
     /// The bridge's name: `dc`.
     pub fn bridge(&self) -> &'a str {
-        &self.whole_bridge[LINK_PREFIX.len()..]
+        &self.whole_bridge[BRIDGE_PREFIX.len()..]
     }
 }
 
 impl QueueRule {
     /// Whether the rule matches the queue. One for a bridge or a shard matches all of its queues.
-    pub fn matches(&self, queue: &BridgeQueue<'_>) -> bool {
-        let BridgeQueue { name, link, whole_bridge, .. } = *queue;
+    pub fn matches(&self, queue: &BridgeQueueName<'_>) -> bool {
+        let BridgeQueueName { name, link, whole_bridge, .. } = *queue;
         let matches = |name| pattern_matches(&self.client_pattern, name);
         matches(whole_bridge)
             || (link.len() > whole_bridge.len() && matches(link))
@@ -187,7 +187,7 @@ impl BrokerConfig {
 
     /// The limits of the queue of a client's or a bridge's session.
     pub fn limits_of_session(&self, client_id: &str) -> ResolvedLimits {
-        match BridgeQueue::parse(client_id) {
+        match BridgeQueueName::parse(client_id) {
             Some(queue) => self.limits_of_bridge(&queue),
             None => self.first_rule(|rule| pattern_matches(&rule.client_pattern, client_id)),
         }
@@ -219,7 +219,7 @@ impl BrokerConfig {
         resolved
     }
 
-    fn limits_of_bridge(&self, queue: &BridgeQueue<'_>) -> ResolvedLimits {
+    fn limits_of_bridge(&self, queue: &BridgeQueueName<'_>) -> ResolvedLimits {
         let mut resolved = self.first_rule(|rule| rule.matches(queue));
         for key in LimitKey::ALL {
             let tables = self.bridge_queues.iter().enumerate();

@@ -65,9 +65,9 @@ impl Fields for Message {
 
 /// A message whose times read as dates. Those of a [`Message`] itself are instants of the timeline.
 #[derive(Clone, Copy, Debug)]
-pub struct Dated<'a>(pub &'a Message, pub &'a Calendar);
+pub struct DatedMessage<'a>(pub &'a Message, pub &'a Calendar);
 
-impl Fields for Dated<'_> {
+impl Fields for DatedMessage<'_> {
     fn field(&self, name: &str) -> Option<Field<'_>> {
         let Self(message, calendar) = self;
         let date = match message.field(name) {

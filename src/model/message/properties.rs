@@ -1,14 +1,14 @@
 //! What publishers say about a message beside topic and payload, and how it is stored; the encoding stands in
 //! [`message`](super).
 
-use super::{BadRecord, MessageId, Source};
+use super::{BadRecord, GatewayOrigin, MessageId};
 use crate::memory::USER_PROPERTY_BYTES;
 use crate::varint::{put_bytes, put_varint, take_bytes, take_varint, varint_len};
 
 /// The name of the user property that stores a message's id. An empty value means that there is no id; it is
 /// written before a publisher's property that could be mistaken for one.
 pub(super) const STORED_ID: &str = "$tg";
-/// The encoded name `$pack` of the user property that stores a [`Source`]. Its length is padded, which tells
+/// The encoded name `$pack` of the user property that stores a [`GatewayOrigin`]. Its length is padded, which tells
 /// it from any publisher's property.
 const STORED_SOURCE: &[u8] = b"\x85\x00$pack";
 
@@ -32,7 +32,7 @@ pub struct Properties {
     /// The message's id, set by the broker and never by a publisher. Only a bridge sends it.
     pub id: Option<MessageId>,
     /// The origin of an unpacked message, set by an unpacker and never by a publisher. Only bridges use it.
-    pub source: Option<Box<Source>>,
+    pub source: Option<Box<GatewayOrigin>>,
 }
 
 impl Properties {
@@ -147,8 +147,9 @@ impl Properties {
                 }
                 5 if input.starts_with(STORED_SOURCE) => {
                     input = &input[STORED_SOURCE.len()..];
-                    p.source =
-                        Some(Box::new(Source::parse(take_text(&mut input)?).ok_or(BadRecord("source"))?));
+                    p.source = Some(Box::new(
+                        GatewayOrigin::parse(take_text(&mut input)?).ok_or(BadRecord("source"))?,
+                    ));
                 }
                 5 => {
                     let name = take_text(&mut input)?.into();

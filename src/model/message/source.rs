@@ -6,7 +6,7 @@ use crate::time::{Calendar, Wall};
 
 /// The site, ID, time and priority that a message had in its pack. An imported message has only the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Source {
+pub struct GatewayOrigin {
     /// The length of the pack topic's parent, with which the message's topic begins.
     pub site_bytes: u16,
     /// The gateway's ID. A site can claim any, so it counts only together with the site.
@@ -17,7 +17,7 @@ pub struct Source {
     pub is_high: bool,
 }
 
-impl Source {
+impl GatewayOrigin {
     /// The stored form: `9,4xq0m7c2ktb9e-1207,1798104902007,1`. An unknown field is empty.
     pub(super) fn text(&self) -> String {
         let id = self.id.map(|id| id.to_string()).unwrap_or_default();
@@ -54,7 +54,7 @@ impl Message {
 
     /// The message's origin, if it was unpacked from a pack, or imported.
     #[inline]
-    pub fn source(&self) -> Option<&Source> {
+    pub fn source(&self) -> Option<&GatewayOrigin> {
         self.properties()?.source.as_deref()
     }
 
@@ -80,8 +80,8 @@ mod tests {
 
     #[test]
     fn a_source_is_stored_and_no_user_property_can_pass_for_one() {
-        let full = Source { site_bytes: 10, id: Some(ID), time: Some(Wall(u64::MAX)), is_high: true };
-        for source in [None, Some(Source::default()), Some(full)] {
+        let full = GatewayOrigin { site_bytes: 10, id: Some(ID), time: Some(Wall(u64::MAX)), is_high: true };
+        for source in [None, Some(GatewayOrigin::default()), Some(full)] {
             for (id, name) in [(None, "$tg"), (Some(ID), "$tg"), (None, "$pack"), (Some(ID), "$pack")] {
                 let user = vec![(name.into(), full.text().into())];
                 let source = source.map(Box::new);
@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn the_same_id_from_two_sites_gives_two_ids() {
         let id = |site: &str| {
-            let source = Source { site_bytes: site.len() as u16, id: Some(ID), ..Source::default() };
+            let source =
+                GatewayOrigin { site_bytes: site.len() as u16, id: Some(ID), ..GatewayOrigin::default() };
             let properties = Properties { source: Some(Box::new(source)), ..Properties::default() };
             message(&format!("{site}a/b"), properties).source_id().unwrap()
         };

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use super::fields::Field;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Canonical<'a> {
+pub(crate) enum CanonicalValue<'a> {
     Text(&'a str),
     Int(i64),
     /// The bits of a number that is not a whole one, or too large for one.
@@ -17,7 +17,7 @@ pub(crate) enum Canonical<'a> {
     Bool(bool),
 }
 
-impl<'a> Canonical<'a> {
+impl<'a> CanonicalValue<'a> {
     pub(crate) fn of_text(text: &'a str) -> Self {
         parse_number(text).map_or_else(|| Self::of_words(text), Self::of_number)
     }
@@ -40,26 +40,26 @@ impl<'a> Canonical<'a> {
 
     /// The hash of a header of this name with this value.
     pub(crate) fn item(self, name: &str) -> u64 {
-        Header::named(name).item(self)
+        HeaderHasher::named(name).item(self)
     }
 }
 
 /// A header's name, for the hashes of many values.
 #[derive(Clone, Copy)]
-pub struct Header(Hasher);
+pub struct HeaderHasher(Hasher);
 
-impl Header {
+impl HeaderHasher {
     /// The header of this name.
     pub fn named(name: &str) -> Self {
         Self(Hasher::default().bytes(name.as_bytes()))
     }
 
-    fn item(self, value: Canonical<'_>) -> u64 {
+    fn item(self, value: CanonicalValue<'_>) -> u64 {
         let hash = match value {
-            Canonical::Text(text) => self.0.bytes(text.as_bytes()),
-            Canonical::Int(number) => self.0.word(1).word(number.cast_unsigned()),
-            Canonical::Float(bits) => self.0.word(2).word(bits),
-            Canonical::Bool(value) => self.0.word(3).word(u64::from(value)),
+            CanonicalValue::Text(text) => self.0.bytes(text.as_bytes()),
+            CanonicalValue::Int(number) => self.0.word(1).word(number.cast_unsigned()),
+            CanonicalValue::Float(bits) => self.0.word(2).word(bits),
+            CanonicalValue::Bool(value) => self.0.word(3).word(u64::from(value)),
         };
         hash.finish()
     }
@@ -68,11 +68,11 @@ impl Header {
     pub fn describe(self, value: Field<'_>) -> (u64, Option<(i64, i64)>) {
         let (form, number) = match value {
             Field::Text(text) => match parse_number(text) {
-                Some(number) => (Canonical::of_number(number), Some(number)),
-                None => (Canonical::of_words(text), None),
+                Some(number) => (CanonicalValue::of_number(number), Some(number)),
+                None => (CanonicalValue::of_words(text), None),
             },
-            Field::Number(number) => (Canonical::Int(number), Some(Number::Int(number))),
-            Field::Bool(value) => (Canonical::Bool(value), None),
+            Field::Number(number) => (CanonicalValue::Int(number), Some(Number::Int(number))),
+            Field::Bool(value) => (CanonicalValue::Bool(value), None),
         };
         (self.item(form), number.map(bounds))
     }
@@ -80,7 +80,7 @@ impl Header {
 
 /// The hash of a header: equal ones have equal hashes, however their values are written.
 pub fn item(name: &str, value: Field<'_>) -> u64 {
-    Header::named(name).describe(value).0
+    HeaderHasher::named(name).describe(value).0
 }
 
 /// The hash of a header's name.

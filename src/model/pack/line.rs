@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Item, MESSAGE_PROPERTIES_MAX, Piece};
+use super::{MESSAGE_PROPERTIES_MAX, MessageToPack, Piece, UnpackedMessage};
 use crate::message::{MessageId, Properties, Qos};
 use crate::time::Wall;
 
@@ -35,7 +35,7 @@ pub(super) struct HeadLine {
 
 /// What a line may leave out because the lines before it have said it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Previous {
+pub(super) struct PreviousLine {
     id: Option<MessageId>,
     time: Option<Wall>,
 }
@@ -80,7 +80,7 @@ type UserProperty = (Box<str>, Box<str>);
 
 impl<'a> Line<'a> {
     /// The line of `item`. Advances `previous`.
-    pub(super) fn of(item: &Item<'a>, previous: &mut Previous) -> Self {
+    pub(super) fn of(item: &MessageToPack<'a>, previous: &mut PreviousLine) -> Self {
         let text = std::str::from_utf8(item.payload).ok();
         let mut line = Self {
             qos: Some(item.qos as u8).filter(|qos| *qos != 1),
@@ -100,15 +100,15 @@ impl<'a> Line<'a> {
         if let Some(properties) = item.properties {
             line.set_properties(properties);
         }
-        *previous = Previous { id: item.id, time: item.time.or(previous.time) };
+        *previous = PreviousLine { id: item.id, time: item.time.or(previous.time) };
         line
     }
 
     /// The message of this line. Advances `previous`. The error says what is wrong with the line.
-    pub(super) fn into_entry(mut self, previous: &mut Previous) -> Result<Entry, &'static str> {
+    pub(super) fn into_entry(mut self, previous: &mut PreviousLine) -> Result<UnpackedMessage, &'static str> {
         let id = self.id(previous.id)?;
         let time = self.time(previous.time)?;
-        *previous = Previous { id, time: time.or(previous.time) };
+        *previous = PreviousLine { id, time: time.or(previous.time) };
         let properties = self.take_properties()?;
         let payload = match (self.text, self.base64) {
             (Some(text), None) => text.into_owned().into_bytes(),
@@ -116,7 +116,7 @@ impl<'a> Line<'a> {
             _ => return Err("it needs either `text` or `base64`"),
         };
         let qos = Some(self.qos.unwrap_or(1)).filter(|qos| *qos <= 2).and_then(Qos::from_bits);
-        let entry = Entry {
+        let entry = UnpackedMessage {
             topic: self.topic.into_owned(),
             payload,
             qos: qos.ok_or("`qos` is not 0, 1 or 2")?,
@@ -191,7 +191,7 @@ impl<'a> Line<'a> {
 }
 
 /// Checks that an MQTT client could have published `item`.
-pub(super) fn check(item: &Item<'_>) -> Result<(), &'static str> {
+pub(super) fn check(item: &MessageToPack<'_>) -> Result<(), &'static str> {
     if !is_topic_name(item.topic) {
         return Err("`topic` is not a topic name");
     }

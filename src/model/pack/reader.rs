@@ -8,9 +8,9 @@ use miniz_oxide::inflate::core::inflate_flags::{
 use miniz_oxide::inflate::core::{DecompressorOxide, decompress};
 use serde::Deserialize;
 
-use super::line::{HeadLine, Line, Previous, is_string};
+use super::line::{HeadLine, Line, PreviousLine, is_string};
 use super::{
-    Head, MESSAGES_MAX, NAME_BYTES_MAX, PACK_BYTES_MAX, PACK_PROPERTIES_MAX, Pack, Piece, Sequence,
+    MESSAGES_MAX, NAME_BYTES_MAX, PACK_BYTES_MAX, PACK_PROPERTIES_MAX, Pack, PackHead, PackSequence, Piece,
     TEXT_BYTES_MAX, VERSION, checksum,
 };
 use crate::time::Wall;
@@ -110,7 +110,7 @@ pub(super) fn read_text(text: &[u8]) -> Result<Pack, ReadError> {
     let mut lines = lines.split_terminator('\n');
     let head = read_head(lines.next().unwrap_or_default())?;
     let mut pack = Pack { head, entries: Vec::new(), piece: None, text_bytes: text.len() };
-    let mut previous = Previous::default();
+    let mut previous = PreviousLine::default();
     let mut user_properties = 0;
     for (number, line) in (2..).zip(lines) {
         if pack.entries.len() == MESSAGES_MAX {
@@ -131,7 +131,7 @@ pub(super) fn read_text(text: &[u8]) -> Result<Pack, ReadError> {
     Ok(pack)
 }
 
-fn read_head(line: &str) -> Result<Head, ReadError> {
+fn read_head(line: &str) -> Result<PackHead, ReadError> {
     /// All that the heads of other versions have in common with this one.
     #[derive(Deserialize)]
     struct Version {
@@ -147,8 +147,8 @@ fn read_head(line: &str) -> Result<Head, ReadError> {
     }
     let first = first.unwrap_or(false);
     let last = last.unwrap_or(false);
-    let sequence = stream.zip(number).map(|(stream, number)| Sequence { stream, number, first, last });
-    Ok(Head { queue, via, sequence, time: time.map(Wall), subscriber_wait_millis: subscriber_wait })
+    let sequence = stream.zip(number).map(|(stream, number)| PackSequence { stream, number, first, last });
+    Ok(PackHead { queue, via, sequence, time: time.map(Wall), subscriber_wait_millis: subscriber_wait })
 }
 
 fn check_piece(piece: Piece, line: usize, len: usize) -> Result<(), ReadError> {

@@ -34,7 +34,7 @@ const BLOCK_OVERHEAD_BYTES: usize = 32;
 /// [`among`](Self::among) once, [`insert`](Self::insert) for its new messages, and commit
 /// [`take_changes`](Self::take_changes) with them.
 #[derive(Debug)]
-pub struct Seen {
+pub struct SeenIds {
     /// The blocks of each topic, ordered by [`Block::written`].
     topics: BTreeMap<Arc<str>, Vec<Block>>,
     /// The topics in eviction order: the last one loses a block when memory is short.
@@ -50,7 +50,7 @@ pub struct Seen {
 /// The number of a topic's blocks, and when its oldest was written.
 type Rank = (usize, Reverse<u64>, Arc<str>);
 
-impl Seen {
+impl SeenIds {
     /// An empty set. Above `memory_bytes_max`, the topic with the most blocks forgets its oldest block.
     pub fn new(memory_bytes_max: usize) -> Self {
         Self {
@@ -218,7 +218,7 @@ struct Range {
 #[derive(Debug)]
 struct Block {
     serial: u64,
-    /// The value of [`Seen::counter`] when the block last became its topic's newest.
+    /// The value of [`SeenIds::counter`] when the block last became its topic's newest.
     written: u64,
     queue: Box<str>,
     run: u64,

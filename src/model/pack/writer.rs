@@ -5,10 +5,10 @@ use std::io::Write as _;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::line::{HeadLine, Line, Previous, check};
+use super::line::{HeadLine, Line, PreviousLine, check};
 use super::{
-    Head, Item, MESSAGES_MAX, NAME_BYTES_MAX, PACK_BYTES_MAX, PACK_PROPERTIES_MAX, Piece, TEXT_BYTES_MAX,
-    VERSION, checksum,
+    MESSAGES_MAX, MessageToPack, NAME_BYTES_MAX, PACK_BYTES_MAX, PACK_PROPERTIES_MAX, PackHead, Piece,
+    TEXT_BYTES_MAX, VERSION, checksum,
 };
 
 /// The first try of a piece leaves this much for the head, the other fields and gzip's frame.
@@ -27,7 +27,7 @@ pub enum WriteError {
 
 /// A finished pack.
 #[derive(Clone, Debug)]
-pub struct Packed {
+pub struct EncodedPack {
     /// The payload to publish.
     pub bytes: Vec<u8>,
     /// The number of messages in the pack, counted from the writer's first.
@@ -36,7 +36,7 @@ pub struct Packed {
 
 /// A finished piece.
 #[derive(Clone, Debug)]
-pub struct PackedPiece {
+pub struct EncodedPiece {
     /// The payload to publish.
     pub bytes: Vec<u8>,
     /// The offset of the next piece; after the last one, the length of the payload.
@@ -51,17 +51,21 @@ pub struct Writer {
     text: Vec<u8>,
     /// Where the line of each message ends in `text`.
     ends: Vec<usize>,
-    previous: Previous,
+    previous: PreviousLine,
     user_properties: usize,
 }
 
 impl Writer {
     /// An empty pack. A name that a reader would reject is shortened, and ends in its checksum.
-    pub fn new(head: &Head) -> Self {
+    pub fn new(head: &PackHead) -> Self {
         let queue = short_name(&head.queue);
         let via = head.via.as_deref().map(short_name);
-        let mut writer =
-            Self { text: Vec::new(), ends: Vec::new(), previous: Previous::default(), user_properties: 0 };
+        let mut writer = Self {
+            text: Vec::new(),
+            ends: Vec::new(),
+            previous: PreviousLine::default(),
+            user_properties: 0,
+        };
         writer.append(&HeadLine {
             pack: VERSION,
             queue,
@@ -80,7 +84,7 @@ impl Writer {
     ///
     /// # Errors
     /// [`WriteError`]; the pack is unchanged then.
-    pub fn push(&mut self, item: &Item<'_>) -> Result<(), WriteError> {
+    pub fn push(&mut self, item: &MessageToPack<'_>) -> Result<(), WriteError> {
         self.push_line(item, None)
     }
 
@@ -96,14 +100,14 @@ impl Writer {
 
     /// A pack of at most `bytes_max` with all messages, or else with about as many of the first as fit.
     /// `None`: not even one fits.
-    pub fn finish(&self, bytes_max: usize) -> Option<Packed> {
+    pub fn finish(&self, bytes_max: usize) -> Option<EncodedPack> {
         let bytes_max = bytes_max.min(PACK_BYTES_MAX);
         let mut messages = self.len();
         for tries in 0.. {
             let end = *self.ends[..messages].last()?;
             let bytes = compress(&self.text[..end]);
             if bytes.len() <= bytes_max {
-                return Some(Packed { bytes, messages });
+                return Some(EncodedPack { bytes, messages });
             }
             let end = shrink(end, bytes.len(), bytes_max, tries);
             messages = self.ends.partition_point(|at| *at <= end).max(1).min(messages - 1);
@@ -116,7 +120,7 @@ impl Writer {
         compress(&self.text)
     }
 
-    fn push_line(&mut self, item: &Item<'_>, piece: Option<Piece>) -> Result<(), WriteError> {
+    fn push_line(&mut self, item: &MessageToPack<'_>, piece: Option<Piece>) -> Result<(), WriteError> {
         check(item).map_err(|_| WriteError::Unfit)?;
         let before = self.text.len();
         let user_properties = self.user_properties + item.user_properties();
@@ -153,12 +157,12 @@ impl Writer {
 /// # Errors
 /// [`WriteError::Full`] if not one byte fits beside the topic and the properties, or none is left.
 pub fn write_piece(
-    head: &Head,
-    item: &Item<'_>,
+    head: &PackHead,
+    item: &MessageToPack<'_>,
     crc32: u32,
     offset: usize,
     bytes_max: usize,
-) -> Result<PackedPiece, WriteError> {
+) -> Result<EncodedPiece, WriteError> {
     check(item).map_err(|_| WriteError::Unfit)?;
     let size = u32::try_from(item.payload.len()).map_err(|_| WriteError::Full)?;
     let start = u32::try_from(offset).map_err(|_| WriteError::Full)?;
@@ -173,9 +177,10 @@ pub fn write_piece(
         let properties = if is_last_piece { item.properties } else { None };
         let mut writer = Writer::new(head);
         let piece = Piece { offset: start, size, crc32 };
-        let pushed = writer.push_line(&Item { payload: &rest[..len], properties, ..*item }, Some(piece));
+        let pushed =
+            writer.push_line(&MessageToPack { payload: &rest[..len], properties, ..*item }, Some(piece));
         let smaller = match pushed.map(|()| compress(&writer.text)) {
-            Ok(bytes) if bytes.len() <= bytes_max => return Ok(PackedPiece { bytes, end: offset + len }),
+            Ok(bytes) if bytes.len() <= bytes_max => return Ok(EncodedPiece { bytes, end: offset + len }),
             Ok(bytes) => shrink(len, bytes.len(), bytes_max, tries),
             Err(_) => len / 2,
         };

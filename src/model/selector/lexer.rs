@@ -1,16 +1,16 @@
 //! The tokens of a selector.
 
-use super::parser::Fault;
+use super::parser::ParseFault;
 
 /// A token, and where it begins in bytes.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Token {
     pub(super) at: usize,
-    pub(super) kind: Kind,
+    pub(super) kind: TokenKind,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum TokenKind {
     Name(Box<str>),
     Text(Box<str>),
     Int(i64),
@@ -96,20 +96,20 @@ impl<'a> Lexer<'a> {
     }
 
     /// The next token; `End` for ever once nothing is left.
-    pub(super) fn next(&mut self) -> Result<Token, Fault> {
+    pub(super) fn next(&mut self) -> Result<Token, ParseFault> {
         let rest = &self.text[self.at..];
         let trimmed = rest.trim_start();
         self.at += rest.len() - trimmed.len();
         let at = self.at;
-        let Some(first) = trimmed.chars().next() else { return Ok(Token { at, kind: Kind::End }) };
+        let Some(first) = trimmed.chars().next() else { return Ok(Token { at, kind: TokenKind::End }) };
         let kind = match first {
-            '\'' => Kind::Text(self.quoted('\'', "the string has no closing '")?),
+            '\'' => TokenKind::Text(self.quoted('\'', "the string has no closing '")?),
             '"' => {
                 let name = self.quoted('"', "the name has no closing \"")?;
                 if name.is_empty() {
-                    return Err(Fault { at, what: "a name is empty" });
+                    return Err(ParseFault { at, what: "a name is empty" });
                 }
-                Kind::Name(name)
+                TokenKind::Name(name)
             }
             '0'..='9' => self.number()?,
             '.' if trimmed[1..].starts_with(|c: char| c.is_ascii_digit()) => self.number()?,
@@ -120,10 +120,10 @@ impl<'a> Lexer<'a> {
     }
 
     /// Consumes the next token if it is the keyword `word`, and returns its byte offset.
-    pub(super) fn take_keyword(&mut self, word: Keyword) -> Result<Option<usize>, Fault> {
+    pub(super) fn take_keyword(&mut self, word: Keyword) -> Result<Option<usize>, ParseFault> {
         let before = self.at;
         let token = self.next()?;
-        if token.kind == Kind::Keyword(word) {
+        if token.kind == TokenKind::Keyword(word) {
             return Ok(Some(token.at));
         }
         self.at = before;
@@ -132,13 +132,13 @@ impl<'a> Lexer<'a> {
 
     /// Reads a quoted text, in which a doubled `quote` stands for one. `unended` is the error for a missing
     /// closing quote.
-    fn quoted(&mut self, quote: char, unended: &'static str) -> Result<Box<str>, Fault> {
+    fn quoted(&mut self, quote: char, unended: &'static str) -> Result<Box<str>, ParseFault> {
         let start = self.at;
         let mut text = String::new();
         self.at += 1;
         loop {
             let rest = &self.text[self.at..];
-            let end = rest.find(quote).ok_or(Fault { at: start, what: unended })?;
+            let end = rest.find(quote).ok_or(ParseFault { at: start, what: unended })?;
             text.push_str(&rest[..end]);
             self.at += end + 1;
             if !self.text[self.at..].starts_with(quote) {
@@ -149,20 +149,20 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    fn name(&mut self) -> Kind {
+    fn name(&mut self) -> TokenKind {
         let rest = &self.text[self.at..];
         let len = rest.find(|c| !continues_name(c)).unwrap_or(rest.len());
         let name = &rest[..len];
         self.at += len;
         let word = KEYWORDS.iter().find(|(word, _)| word.eq_ignore_ascii_case(name));
-        word.map_or_else(|| Kind::Name(name.into()), |(_, word)| Kind::Keyword(*word))
+        word.map_or_else(|| TokenKind::Name(name.into()), |(_, word)| TokenKind::Keyword(*word))
     }
 
-    fn number(&mut self) -> Result<Kind, Fault> {
+    fn number(&mut self) -> Result<TokenKind, ParseFault> {
         let rest = &self.text[self.at..];
         let len = number_len(rest);
         let (digits, after) = rest.split_at(len);
-        let fault = Fault { at: self.at, what: "the number is malformed" };
+        let fault = ParseFault { at: self.at, what: "the number is malformed" };
         if after.starts_with(continues_name) {
             return Err(fault);
         }
@@ -170,21 +170,21 @@ impl<'a> Lexer<'a> {
         // Strip the type suffix `L`, as `F` and `D` are below: all numbers are read as `i64` or `f64`.
         let plain = digits.trim_end_matches(['l', 'L']);
         if let Some(hex) = plain.strip_prefix("0x").or(plain.strip_prefix("0X")) {
-            return i64::from_str_radix(hex, 16).map(Kind::Int).map_err(|_| fault);
+            return i64::from_str_radix(hex, 16).map(TokenKind::Int).map_err(|_| fault);
         }
         if let Ok(whole) = plain.parse() {
-            return Ok(Kind::Int(whole));
+            return Ok(TokenKind::Int(whole));
         }
         let plain = plain.trim_end_matches(['f', 'F', 'd', 'D']);
-        plain.parse().map(Kind::Float).map_err(|_| fault)
+        plain.parse().map(TokenKind::Float).map_err(|_| fault)
     }
 
-    fn sign(&mut self) -> Result<Kind, Fault> {
+    fn sign(&mut self) -> Result<TokenKind, ParseFault> {
         let rest = &self.text[self.at..];
         let found = SIGNS.iter().find(|(text, _)| rest.starts_with(text));
-        let (text, sign) = found.ok_or(Fault { at: self.at, what: "unexpected character" })?;
+        let (text, sign) = found.ok_or(ParseFault { at: self.at, what: "unexpected character" })?;
         self.at += text.len();
-        Ok(Kind::Sign(*sign))
+        Ok(TokenKind::Sign(*sign))
     }
 }
 

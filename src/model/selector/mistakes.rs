@@ -5,11 +5,11 @@
 
 use std::fmt;
 
-use super::lexer::{Keyword, Kind, Lexer, Sign, Token, continues_name};
-use crate::link::{UNPACK_PROPERTY, VIA_PROPERTY};
+use super::lexer::{Keyword, Lexer, Sign, Token, TokenKind, continues_name};
+use crate::bridge::{UNPACK_PROPERTY, VIA_PROPERTY};
 use crate::message::dead_letter;
 use crate::message::fields::is_date;
-use crate::refusals::text::plain;
+use crate::rejections::text::plain;
 use crate::text::shell::quoted;
 use crate::time::parse_utc;
 use crate::topic::has_wildcard;
@@ -62,15 +62,15 @@ enum MistakeKind {
 pub fn mistakes(text: &str) -> Vec<Mistake> {
     let mut lexer = Lexer::new(text);
     let tokens: Vec<Token> =
-        std::iter::from_fn(|| lexer.next().ok().filter(|token| token.kind != Kind::End)).collect();
+        std::iter::from_fn(|| lexer.next().ok().filter(|token| token.kind != TokenKind::End)).collect();
     let selector = Tokens { text, tokens: &tokens };
 
     let mut found = Vec::new();
     for (index, token) in tokens.iter().enumerate() {
         let kind = match &token.kind {
-            Kind::Text(value) => selector.wildcard(index, value),
-            Kind::Int(_) => selector.date(index),
-            Kind::Name(_) | Kind::Keyword(_) => selector.hyphens(index),
+            TokenKind::Text(value) => selector.wildcard(index, value),
+            TokenKind::Int(_) => selector.date(index),
+            TokenKind::Name(_) | TokenKind::Keyword(_) => selector.hyphens(index),
             _ => None,
         };
         if let Some(kind) = kind {
@@ -144,17 +144,17 @@ impl Tokens<'_> {
         let mut left = self.tokens[..index].iter().rev().map(|token| &token.kind);
         let mut first = left.clone().find(|kind| !is_within_predicate(kind));
         // Look left past an AND that belongs to a BETWEEN, whose upper bound the literal is then.
-        if first == Some(&Kind::Keyword(Keyword::And)) {
-            left.find(|kind| **kind == Kind::Keyword(Keyword::And));
+        if first == Some(&TokenKind::Keyword(Keyword::And)) {
+            left.find(|kind| **kind == TokenKind::Keyword(Keyword::And));
             let mut lower = left.clone().take_while(|kind| is_within_predicate(kind));
-            let is_between = lower.any(|kind| *kind == Kind::Keyword(Keyword::Between));
+            let is_between = lower.any(|kind| *kind == TokenKind::Keyword(Keyword::Between));
             first = if is_between { left.find(|kind| !is_within_predicate(kind)) } else { None };
         }
 
         let mut right = self.tokens[index..].iter().map(|token| &token.kind);
         let sides = [first, right.find(|kind| !is_within_predicate(kind))];
         sides.into_iter().find_map(|kind| match kind {
-            Some(Kind::Name(name)) => Some(&**name),
+            Some(TokenKind::Name(name)) => Some(&**name),
             _ => None,
         })
     }
@@ -164,28 +164,30 @@ fn is_year(digits: &str) -> bool {
     digits.len() == 4 && (digits.starts_with("19") || digits.starts_with("20"))
 }
 
-fn is_keyword(kind: &Kind) -> bool {
-    matches!(kind, Kind::Keyword(_))
+fn is_keyword(kind: &TokenKind) -> bool {
+    matches!(kind, TokenKind::Keyword(_))
 }
 
 /// Whether the token can stand between a header and a literal that it is compared with.
-fn is_within_predicate(kind: &Kind) -> bool {
+fn is_within_predicate(kind: &TokenKind) -> bool {
     match kind {
-        Kind::Keyword(word) => matches!(word, Keyword::Not | Keyword::Like | Keyword::In | Keyword::Between),
-        Kind::Name(_) | Kind::End => false,
-        Kind::Text(_) | Kind::Int(_) | Kind::Float(_) | Kind::Sign(_) => true,
+        TokenKind::Keyword(word) => {
+            matches!(word, Keyword::Not | Keyword::Like | Keyword::In | Keyword::Between)
+        }
+        TokenKind::Name(_) | TokenKind::End => false,
+        TokenKind::Text(_) | TokenKind::Int(_) | TokenKind::Float(_) | TokenKind::Sign(_) => true,
     }
 }
 
 /// Whether the tokens beside a name make it the subject of IS, LIKE or IN, or compare it with a text.
-fn tests_a_text<'a>(beside: impl Iterator<Item = &'a Kind>) -> bool {
+fn tests_a_text<'a>(beside: impl Iterator<Item = &'a TokenKind>) -> bool {
     let mut beside =
-        beside.filter(|kind| !matches!(kind, Kind::Keyword(Keyword::Not) | Kind::Sign(Sign::Open)));
+        beside.filter(|kind| !matches!(kind, TokenKind::Keyword(Keyword::Not) | TokenKind::Sign(Sign::Open)));
     match beside.next() {
-        Some(Kind::Keyword(Keyword::Is | Keyword::Like | Keyword::In)) => true,
+        Some(TokenKind::Keyword(Keyword::Is | Keyword::Like | Keyword::In)) => true,
         Some(
-            Kind::Keyword(Keyword::Between)
-            | Kind::Sign(
+            TokenKind::Keyword(Keyword::Between)
+            | TokenKind::Sign(
                 Sign::Equal
                 | Sign::Unequal
                 | Sign::Less
@@ -193,7 +195,7 @@ fn tests_a_text<'a>(beside: impl Iterator<Item = &'a Kind>) -> bool {
                 | Sign::Greater
                 | Sign::GreaterOrEqual,
             ),
-        ) => matches!(beside.next(), Some(Kind::Text(_))),
+        ) => matches!(beside.next(), Some(TokenKind::Text(_))),
         _ => false,
     }
 }

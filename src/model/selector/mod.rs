@@ -34,8 +34,8 @@ mod lexer;
 mod like;
 mod mistakes;
 mod parser;
-mod probe;
 mod queued;
+mod skip_condition;
 #[cfg(test)]
 mod tests;
 

@@ -1,12 +1,12 @@
 //! Compiles a selector to a postfix program by the shunting-yard algorithm, without recursion.
 
-use super::lexer::{Keyword, Kind, Lexer, Sign, Token};
+use super::lexer::{Keyword, Lexer, Sign, Token, TokenKind};
 use super::like::Pattern;
 use super::{Arithmetic, Comparison, Literal, Op};
 
 /// What is wrong, and at which byte.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Fault {
+pub(super) struct ParseFault {
     pub(super) at: usize,
     pub(super) what: &'static str,
 }
@@ -73,7 +73,7 @@ const NOT_A_CONDITION: &str = "a condition is expected here";
 const NOT_A_VALUE: &str = "a value is expected, and this is a condition";
 const NOT_A_NUMBER: &str = "a number or a header is expected";
 
-pub(super) fn parse(text: &str) -> Result<Box<[Op]>, Fault> {
+pub(super) fn parse(text: &str) -> Result<Box<[Op]>, ParseFault> {
     let mut parser = Parser { lexer: Lexer::new(text), ..Parser::default() };
     loop {
         parser.operand()?;
@@ -102,41 +102,43 @@ impl Default for Parser<'_> {
 
 impl Parser<'_> {
     /// Parses an operand, with the signs, NOTs and opening parentheses before it.
-    fn operand(&mut self) -> Result<(), Fault> {
+    fn operand(&mut self) -> Result<(), ParseFault> {
         loop {
             let Token { at, kind } = self.lexer.next()?;
             let (op, value_type) = match kind {
-                Kind::Keyword(Keyword::Not) => {
+                TokenKind::Keyword(Keyword::Not) => {
                     self.pending.push((Pending::Not, at));
                     continue;
                 }
-                Kind::Sign(Sign::Minus) => {
+                TokenKind::Sign(Sign::Minus) => {
                     self.pending.push((Pending::Negate, at));
                     continue;
                 }
-                Kind::Sign(Sign::Plus) => {
+                TokenKind::Sign(Sign::Plus) => {
                     self.pending.push((Pending::Plus, at));
                     continue;
                 }
-                Kind::Sign(Sign::Open) => {
+                TokenKind::Sign(Sign::Open) => {
                     self.pending.push((Pending::Open, at));
                     continue;
                 }
-                Kind::Name(name) => (Op::Field(name), Type::Any),
-                Kind::Text(text) => (Op::Text(text), Type::Text),
-                Kind::Int(number) => (Op::Int(number), Type::Number),
-                Kind::Float(number) => (Op::Float(number), Type::Number),
-                Kind::Keyword(Keyword::True) => (Op::Bool(true), Type::Bool),
-                Kind::Keyword(Keyword::False) => (Op::Bool(false), Type::Bool),
-                Kind::Keyword(Keyword::Null) => {
-                    return Err(Fault { at, what: "test for NULL with IS NULL" });
+                TokenKind::Name(name) => (Op::Field(name), Type::Any),
+                TokenKind::Text(text) => (Op::Text(text), Type::Text),
+                TokenKind::Int(number) => (Op::Int(number), Type::Number),
+                TokenKind::Float(number) => (Op::Float(number), Type::Number),
+                TokenKind::Keyword(Keyword::True) => (Op::Bool(true), Type::Bool),
+                TokenKind::Keyword(Keyword::False) => (Op::Bool(false), Type::Bool),
+                TokenKind::Keyword(Keyword::Null) => {
+                    return Err(ParseFault { at, what: "test for NULL with IS NULL" });
                 }
-                Kind::End if self.program.is_empty() && self.pending.is_empty() => {
-                    return Err(Fault { at, what: "the selector is empty" });
+                TokenKind::End if self.program.is_empty() && self.pending.is_empty() => {
+                    return Err(ParseFault { at, what: "the selector is empty" });
                 }
-                Kind::End => return Err(Fault { at, what: "the selector ends where a value is expected" }),
-                Kind::Keyword(_) | Kind::Sign(_) => {
-                    return Err(Fault { at, what: "a value is expected here" });
+                TokenKind::End => {
+                    return Err(ParseFault { at, what: "the selector ends where a value is expected" });
+                }
+                TokenKind::Keyword(_) | TokenKind::Sign(_) => {
+                    return Err(ParseFault { at, what: "a value is expected here" });
                 }
             };
             self.program.push(op);
@@ -147,61 +149,62 @@ impl Parser<'_> {
 
     /// Parses what follows an operand, up to an operator that needs another operand. Returns `false` at the
     /// end of the selector.
-    fn operator(&mut self) -> Result<bool, Fault> {
+    fn operator(&mut self) -> Result<bool, ParseFault> {
         loop {
             let Token { at, kind } = self.lexer.next()?;
             match kind {
-                Kind::End => {
+                TokenKind::End => {
                     self.finish()?;
                     return Ok(false);
                 }
-                Kind::Sign(Sign::Close) => self.close(at)?,
-                Kind::Sign(sign) => {
-                    let operator = binary(sign).ok_or(Fault { at, what: "an operator is expected here" })?;
+                TokenKind::Sign(Sign::Close) => self.close(at)?,
+                TokenKind::Sign(sign) => {
+                    let operator =
+                        binary(sign).ok_or(ParseFault { at, what: "an operator is expected here" })?;
                     self.push(operator, at)?;
                     return Ok(true);
                 }
-                Kind::Keyword(Keyword::Or) => {
+                TokenKind::Keyword(Keyword::Or) => {
                     self.push(Pending::Or, at)?;
                     return Ok(true);
                 }
-                Kind::Keyword(Keyword::And) => {
+                TokenKind::Keyword(Keyword::And) => {
                     self.and(at)?;
                     return Ok(true);
                 }
-                Kind::Keyword(Keyword::Between) => {
+                TokenKind::Keyword(Keyword::Between) => {
                     self.push(Pending::BetweenLow { negated: false }, at)?;
                     return Ok(true);
                 }
-                Kind::Keyword(Keyword::Not) => {
+                TokenKind::Keyword(Keyword::Not) => {
                     if self.negated_predicate()? {
                         return Ok(true);
                     }
                 }
-                Kind::Keyword(Keyword::In) => self.in_list(false, at)?,
-                Kind::Keyword(Keyword::Like) => self.like(false, at)?,
-                Kind::Keyword(Keyword::Is) => self.is_null(at)?,
-                _ => return Err(Fault { at, what: "an operator is expected here" }),
+                TokenKind::Keyword(Keyword::In) => self.in_list(false, at)?,
+                TokenKind::Keyword(Keyword::Like) => self.like(false, at)?,
+                TokenKind::Keyword(Keyword::Is) => self.is_null(at)?,
+                _ => return Err(ParseFault { at, what: "an operator is expected here" }),
             }
         }
     }
 
     /// Parses the rest of `NOT BETWEEN`, `NOT IN` or `NOT LIKE`. Returns whether another operand follows.
-    fn negated_predicate(&mut self) -> Result<bool, Fault> {
+    fn negated_predicate(&mut self) -> Result<bool, ParseFault> {
         let Token { at, kind } = self.lexer.next()?;
         match kind {
-            Kind::Keyword(Keyword::Between) => {
+            TokenKind::Keyword(Keyword::Between) => {
                 self.push(Pending::BetweenLow { negated: true }, at)?;
                 Ok(true)
             }
-            Kind::Keyword(Keyword::In) => self.in_list(true, at).map(|()| false),
-            Kind::Keyword(Keyword::Like) => self.like(true, at).map(|()| false),
-            _ => Err(Fault { at, what: "BETWEEN, IN or LIKE is expected after NOT" }),
+            TokenKind::Keyword(Keyword::In) => self.in_list(true, at).map(|()| false),
+            TokenKind::Keyword(Keyword::Like) => self.like(true, at).map(|()| false),
+            _ => Err(ParseFault { at, what: "BETWEEN, IN or LIKE is expected after NOT" }),
         }
     }
 
     /// Carries out the operators that bind at least as strongly as `precedence`.
-    fn reduce(&mut self, precedence: u8) -> Result<(), Fault> {
+    fn reduce(&mut self, precedence: u8) -> Result<(), ParseFault> {
         while let Some((pending, at)) = self.pending.pop_if(|(top, _)| top.precedence() >= precedence.max(1))
         {
             self.apply(pending, at)?;
@@ -209,14 +212,14 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn push(&mut self, operator: Pending, at: usize) -> Result<(), Fault> {
+    fn push(&mut self, operator: Pending, at: usize) -> Result<(), ParseFault> {
         self.reduce(operator.precedence())?;
         self.pending.push((operator, at));
         Ok(())
     }
 
     /// The AND of a BETWEEN, or one between conditions.
-    fn and(&mut self, at: usize) -> Result<(), Fault> {
+    fn and(&mut self, at: usize) -> Result<(), ParseFault> {
         self.reduce(COMPARISON + 1)?;
         if let Some((top, _)) = self.pending.last_mut()
             && let Pending::BetweenLow { negated } = *top
@@ -227,18 +230,18 @@ impl Parser<'_> {
         self.push(Pending::And, at)
     }
 
-    fn close(&mut self, at: usize) -> Result<(), Fault> {
+    fn close(&mut self, at: usize) -> Result<(), ParseFault> {
         self.reduce(1)?;
         match self.pending.pop() {
             Some((Pending::Open, _)) => Ok(()),
-            _ => Err(Fault { at, what: "this ) has no matching (" }),
+            _ => Err(ParseFault { at, what: "this ) has no matching (" }),
         }
     }
 
-    fn finish(&mut self) -> Result<(), Fault> {
+    fn finish(&mut self) -> Result<(), ParseFault> {
         self.reduce(1)?;
         if let Some((_, at)) = self.pending.pop() {
-            return Err(Fault { at, what: "this ( has no matching )" });
+            return Err(ParseFault { at, what: "this ( has no matching )" });
         }
         let whole = self.pop_operand();
         debug_assert!(self.operands.is_empty(), "the program leaves one value on its stack");
@@ -250,11 +253,11 @@ impl Parser<'_> {
     }
 
     /// Checks the types of an operator's operands, and appends its step to the program.
-    fn apply(&mut self, pending: Pending, at: usize) -> Result<(), Fault> {
+    fn apply(&mut self, pending: Pending, at: usize) -> Result<(), ParseFault> {
         let right = self.pop_operand();
         let (op, value_type) = match pending {
-            Pending::Open => return Err(Fault { at, what: "this ( has no matching )" }),
-            Pending::BetweenLow { .. } => return Err(Fault { at, what: "BETWEEN needs an AND" }),
+            Pending::Open => return Err(ParseFault { at, what: "this ( has no matching )" }),
+            Pending::BetweenLow { .. } => return Err(ParseFault { at, what: "BETWEEN needs an AND" }),
             Pending::Not => {
                 condition(right)?;
                 (Op::Not, Type::Condition)
@@ -296,7 +299,7 @@ impl Parser<'_> {
     }
 
     /// Completes and returns the value on the left of IN, LIKE or IS NULL.
-    fn predicate_of(&mut self) -> Result<Operand, Fault> {
+    fn predicate_of(&mut self) -> Result<Operand, ParseFault> {
         self.reduce(COMPARISON)?;
         let operand = self.pop_operand();
         value(operand)?;
@@ -308,40 +311,40 @@ impl Parser<'_> {
         self.operands.push(Operand { value_type: Type::Condition, at });
     }
 
-    fn is_null(&mut self, at: usize) -> Result<(), Fault> {
+    fn is_null(&mut self, at: usize) -> Result<(), ParseFault> {
         self.predicate_of()?;
         let mut token = self.lexer.next()?;
-        let negated = token.kind == Kind::Keyword(Keyword::Not);
+        let negated = token.kind == TokenKind::Keyword(Keyword::Not);
         if negated {
             token = self.lexer.next()?;
         }
-        if token.kind != Kind::Keyword(Keyword::Null) {
-            return Err(Fault { at: token.at, what: "NULL is expected after IS" });
+        if token.kind != TokenKind::Keyword(Keyword::Null) {
+            return Err(ParseFault { at: token.at, what: "NULL is expected after IS" });
         }
         self.predicate(Op::IsNull { negated }, at);
         Ok(())
     }
 
-    fn like(&mut self, negated: bool, at: usize) -> Result<(), Fault> {
+    fn like(&mut self, negated: bool, at: usize) -> Result<(), ParseFault> {
         let operand = self.predicate_of()?;
         if !matches!(operand.value_type, Type::Any | Type::Text) {
-            return Err(Fault { at: operand.at, what: "LIKE needs a string or a header on its left" });
+            return Err(ParseFault { at: operand.at, what: "LIKE needs a string or a header on its left" });
         }
-        let Token { at: pattern_at, kind: Kind::Text(text) } = self.lexer.next()? else {
-            return Err(Fault { at, what: "LIKE needs a pattern in '...'" });
+        let Token { at: pattern_at, kind: TokenKind::Text(text) } = self.lexer.next()? else {
+            return Err(ParseFault { at, what: "LIKE needs a pattern in '...'" });
         };
         let escape = match self.lexer.take_keyword(Keyword::Escape)? {
             Some(at) => Some(self.escape(at)?),
             None => None,
         };
-        let pattern = Pattern::parse(&text, escape).map_err(|what| Fault { at: pattern_at, what })?;
+        let pattern = Pattern::parse(&text, escape).map_err(|what| ParseFault { at: pattern_at, what })?;
         self.predicate(Op::Like { negated, pattern }, at);
         Ok(())
     }
 
-    fn escape(&mut self, at: usize) -> Result<char, Fault> {
-        let fault = Fault { at, what: "ESCAPE needs one character in '...'" };
-        let Token { kind: Kind::Text(text), .. } = self.lexer.next()? else { return Err(fault) };
+    fn escape(&mut self, at: usize) -> Result<char, ParseFault> {
+        let fault = ParseFault { at, what: "ESCAPE needs one character in '...'" };
+        let Token { kind: TokenKind::Text(text), .. } = self.lexer.next()? else { return Err(fault) };
         let mut chars = text.chars();
         match (chars.next(), chars.next()) {
             (Some(c), None) => Ok(c),
@@ -349,46 +352,47 @@ impl Parser<'_> {
         }
     }
 
-    fn in_list(&mut self, negated: bool, at: usize) -> Result<(), Fault> {
+    fn in_list(&mut self, negated: bool, at: usize) -> Result<(), ParseFault> {
         self.predicate_of()?;
         let open = self.lexer.next()?;
-        if open.kind != Kind::Sign(Sign::Open) {
-            return Err(Fault { at: open.at, what: "IN needs a list in parentheses" });
+        if open.kind != TokenKind::Sign(Sign::Open) {
+            return Err(ParseFault { at: open.at, what: "IN needs a list in parentheses" });
         }
         let mut list = Vec::new();
         loop {
             list.push(self.literal()?);
             let Token { at, kind } = self.lexer.next()?;
             match kind {
-                Kind::Sign(Sign::Comma) => {}
-                Kind::Sign(Sign::Close) => break,
-                _ => return Err(Fault { at, what: ", or ) is expected in a list" }),
+                TokenKind::Sign(Sign::Comma) => {}
+                TokenKind::Sign(Sign::Close) => break,
+                _ => return Err(ParseFault { at, what: ", or ) is expected in a list" }),
             }
         }
         self.predicate(Op::In { negated, list: list.into() }, at);
         Ok(())
     }
 
-    fn literal(&mut self) -> Result<Literal, Fault> {
+    fn literal(&mut self) -> Result<Literal, ParseFault> {
         let mut token = self.lexer.next()?;
-        let negative = token.kind == Kind::Sign(Sign::Minus);
-        if negative || token.kind == Kind::Sign(Sign::Plus) {
+        let negative = token.kind == TokenKind::Sign(Sign::Minus);
+        if negative || token.kind == TokenKind::Sign(Sign::Plus) {
             token = self.lexer.next()?;
             return match token.kind {
-                Kind::Int(number) => Ok(Literal::Int(if negative { -number } else { number })),
-                Kind::Float(number) => Ok(Literal::Float(if negative { -number } else { number })),
-                _ => Err(Fault { at: token.at, what: "a number is expected after a sign" }),
+                TokenKind::Int(number) => Ok(Literal::Int(if negative { -number } else { number })),
+                TokenKind::Float(number) => Ok(Literal::Float(if negative { -number } else { number })),
+                _ => Err(ParseFault { at: token.at, what: "a number is expected after a sign" }),
             };
         }
         match token.kind {
-            Kind::Text(text) => Ok(Literal::Text(text)),
-            Kind::Int(number) => Ok(Literal::Int(number)),
-            Kind::Float(number) => Ok(Literal::Float(number)),
-            Kind::Keyword(Keyword::True) => Ok(Literal::Bool(true)),
-            Kind::Keyword(Keyword::False) => Ok(Literal::Bool(false)),
-            _ => {
-                Err(Fault { at: token.at, what: "a list may contain only strings, numbers, TRUE and FALSE" })
-            }
+            TokenKind::Text(text) => Ok(Literal::Text(text)),
+            TokenKind::Int(number) => Ok(Literal::Int(number)),
+            TokenKind::Float(number) => Ok(Literal::Float(number)),
+            TokenKind::Keyword(Keyword::True) => Ok(Literal::Bool(true)),
+            TokenKind::Keyword(Keyword::False) => Ok(Literal::Bool(false)),
+            _ => Err(ParseFault {
+                at: token.at,
+                what: "a list may contain only strings, numbers, TRUE and FALSE",
+            }),
         }
     }
 }
@@ -409,32 +413,32 @@ fn binary(sign: Sign) -> Option<Pending> {
     })
 }
 
-fn condition(operand: Operand) -> Result<(), Fault> {
+fn condition(operand: Operand) -> Result<(), ParseFault> {
     match operand.value_type {
         Type::Condition | Type::Bool | Type::Any => Ok(()),
-        Type::Number | Type::Text => Err(Fault { at: operand.at, what: NOT_A_CONDITION }),
+        Type::Number | Type::Text => Err(ParseFault { at: operand.at, what: NOT_A_CONDITION }),
     }
 }
 
-fn value(operand: Operand) -> Result<(), Fault> {
+fn value(operand: Operand) -> Result<(), ParseFault> {
     match operand.value_type {
-        Type::Condition => Err(Fault { at: operand.at, what: NOT_A_VALUE }),
+        Type::Condition => Err(ParseFault { at: operand.at, what: NOT_A_VALUE }),
         _ => Ok(()),
     }
 }
 
-fn numeric(operand: Operand) -> Result<(), Fault> {
+fn numeric(operand: Operand) -> Result<(), ParseFault> {
     match operand.value_type {
         Type::Number | Type::Any => Ok(()),
-        _ => Err(Fault { at: operand.at, what: NOT_A_NUMBER }),
+        _ => Err(ParseFault { at: operand.at, what: NOT_A_NUMBER }),
     }
 }
 
-fn comparable(comparison: Comparison, operand: Operand) -> Result<(), Fault> {
+fn comparable(comparison: Comparison, operand: Operand) -> Result<(), ParseFault> {
     value(operand)?;
     let ordering = !matches!(comparison, Comparison::Equal | Comparison::Unequal);
     if ordering && operand.value_type == Type::Bool {
-        return Err(Fault { at: operand.at, what: "TRUE and FALSE have no order" });
+        return Err(ParseFault { at: operand.at, what: "TRUE and FALSE have no order" });
     }
     Ok(())
 }

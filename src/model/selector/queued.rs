@@ -1,13 +1,13 @@
 //! Selectors on queued messages, which have redelivery headers too.
 
 use crate::api;
-use crate::message::fields::Dated;
-use crate::message::probe::Probe;
+use crate::message::fields::DatedMessage;
+use crate::message::skip_condition::SkipCondition;
 use crate::selector::{Field, Fields, Selector};
 
 /// A message in a queue, with how often it came back.
 struct Queued<'m> {
-    message: Dated<'m>,
+    message: DatedMessage<'m>,
     redeliveries: u32,
 }
 
@@ -23,7 +23,7 @@ impl Fields for Queued<'_> {
 }
 
 impl api::Selector for Selector {
-    fn wants(&self, message: Dated<'_>, redeliveries: u32) -> bool {
+    fn wants(&self, message: DatedMessage<'_>, redeliveries: u32) -> bool {
         self.selects(&Queued { message, redeliveries })
     }
 
@@ -31,14 +31,14 @@ impl api::Selector for Selector {
         Selector::memory(self)
     }
 
-    fn probe(&self) -> Option<Probe> {
-        Selector::probe(self)
+    fn skip_condition(&self) -> Option<SkipCondition> {
+        Selector::skip_condition(self)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::message::probe::QUEUE_HEADERS;
+    use crate::message::skip_condition::QUEUE_HEADERS;
     use crate::message::{Message, MessageHead};
     use crate::time::Calendar;
 
@@ -48,11 +48,11 @@ mod tests {
     fn what_only_the_queue_knows_is_never_looked_for_in_a_summary_of_messages() {
         let message = Message::new("t", b"", MessageHead::default());
         let calendar = Calendar::default();
-        let queued = Queued { message: Dated(&message, &calendar), redeliveries: 1 };
+        let queued = Queued { message: DatedMessage(&message, &calendar), redeliveries: 1 };
         for name in QUEUE_HEADERS {
             assert!(queued.field(name).is_some() && message.field(name).is_none(), "{name}");
             let selector = Selector::parse(&format!("{name} = 1")).unwrap();
-            assert_eq!(selector.probe(), None, "{name}");
+            assert_eq!(selector.skip_condition(), None, "{name}");
         }
     }
 }

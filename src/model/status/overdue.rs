@@ -11,7 +11,7 @@ pub const OVERDUE_NAMED_MAX: usize = 10;
 /// The devices that have published nothing for longer than their `[[expect]]` rule allows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Overdue {
+pub struct OverdueDevices {
     /// The number of overdue devices, listed or not.
     pub count: u64,
     /// The devices that became overdue last, the latest first.
@@ -20,7 +20,7 @@ pub struct Overdue {
     pub longest_ms: u64,
 }
 
-impl Overdue {
+impl OverdueDevices {
     /// The [labels](OverdueDevice::label) of the listed devices.
     pub fn labels(&self) -> Vec<String> {
         self.devices.iter().map(OverdueDevice::label).collect()

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ByCause, QueueKind};
+use super::{CountsByCause, QueueKind};
 use crate::ConnId;
 
 /// Backlog and counters of one queue.
@@ -31,7 +31,7 @@ pub struct QueueStatus {
     /// Whether a part of the backlog is on disk only, so that new messages queue behind it.
     pub spilled: bool,
     /// Messages dropped, by cause.
-    pub dropped: ByCause,
+    pub dropped: CountsByCause,
     /// Messages added to the queue since the start, with those that it held then.
     pub enqueued: u64,
     /// Messages that consumers took from the queue since the start.
@@ -77,7 +77,7 @@ pub struct QueueTotals {
 
 /// The part of [`Traffic::dropped`](super::Traffic::dropped) or [`QueueStatus::dropped`] that full queues
 /// have dropped.
-pub fn dropped_when_full(dropped: &ByCause) -> u64 {
+pub fn dropped_when_full(dropped: &CountsByCause) -> u64 {
     ["queue_full_oldest", "queue_full_newest"].iter().filter_map(|cause| dropped.get(*cause)).sum()
 }
 

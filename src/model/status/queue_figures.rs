@@ -17,7 +17,7 @@ pub struct QueueFigures<'a> {
     /// The queue's ID in the store. `None`: the queue is only in memory.
     pub id: Option<QueueId>,
     /// Whether the queue survives a restart.
-    pub lasting: bool,
+    pub persistent: bool,
     /// Whether a consumer of the queue is connected.
     pub connected: bool,
     /// The number of consumers of a named queue. For any other queue 1 if it is `connected`, or else 0.
@@ -27,7 +27,7 @@ pub struct QueueFigures<'a> {
     /// The total size of the queue's messages, whether they wait or are in flight.
     pub bytes: u64,
     /// Messages sent and not acknowledged.
-    pub inflight: u32,
+    pub in_flight: u32,
     /// Messages that have failed, and wait for the end of their `redelivery_delay`.
     pub delayed: u32,
     /// Whether so many messages are delayed that consumers get no others.
@@ -72,7 +72,7 @@ impl<'a> QueueFigures<'a> {
     pub fn add(&mut self, part: &Self) {
         self.messages += part.messages;
         self.bytes += part.bytes;
-        self.inflight += part.inflight;
+        self.in_flight += part.in_flight;
         self.delayed += part.delayed;
         self.awaiting_subscribe += part.awaiting_subscribe;
         self.paused |= part.paused;
@@ -82,7 +82,7 @@ impl<'a> QueueFigures<'a> {
         sum.enqueued += part.enqueued;
         sum.restored += part.restored;
         sum.delivered += part.delivered;
-        sum.refused += part.refused;
+        sum.rejected += part.rejected;
         sum.expired += part.expired;
         sum.denied += part.denied;
         sum.dropped_oldest += part.dropped_oldest;
@@ -114,7 +114,7 @@ impl<'a> QueueFigures<'a> {
             messages: self.messages,
             bytes: self.bytes,
             in_memory_bytes: self.in_memory_bytes as u64,
-            inflight: self.inflight.into(),
+            inflight: self.in_flight.into(),
             delayed: self.delayed.into(),
             paused: self.paused,
             oldest_age_ms: self.oldest_age_millis(calendar, now),
@@ -124,7 +124,7 @@ impl<'a> QueueFigures<'a> {
                 ("expired", counters.expired),
                 ("queue_full_oldest", counters.dropped_oldest),
                 ("queue_full_newest", counters.dropped_new),
-                ("refused_by_client", counters.refused),
+                ("refused_by_client", counters.rejected),
             ]),
             enqueued: counters.enqueued,
             taken: counters.delivered,
@@ -143,7 +143,7 @@ pub struct QueueCounters {
     /// Messages that a consumer has acknowledged.
     pub delivered: u64,
     /// Messages that a consumer has rejected without requeueing them.
-    pub refused: u64,
+    pub rejected: u64,
     /// Messages that expired before their delivery.
     pub expired: u64,
     /// Messages that were dropped because the ACL no longer lets the consumer read them.
@@ -169,6 +169,6 @@ impl QueueCounters {
     /// Messages that joined and have left.
     pub fn gone(&self) -> u64 {
         let dropped = self.expired + self.dropped_oldest + self.denied + self.purged;
-        self.delivered + self.refused + self.moved + dropped
+        self.delivered + self.rejected + self.moved + dropped
     }
 }

@@ -7,8 +7,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::link::LINK_PREFIX;
-use crate::refusals::text::plain;
+use crate::bridge::BRIDGE_PREFIX;
+use crate::rejections::text::plain;
 use crate::topic::{QUEUE_PREFIX, SHARE_PREFIX};
 
 /// The prefix of the API's name for the queue of a session.
@@ -127,7 +127,7 @@ impl QueueKind {
     /// What stands before the label in the API's name.
     pub fn prefix(self) -> &'static str {
         match self {
-            Self::Bridge => LINK_PREFIX,
+            Self::Bridge => BRIDGE_PREFIX,
             Self::Named | Self::DeadLetters => "",
             Self::Session => CLIENT_PREFIX,
             Self::Shared => SHARE_PREFIX,

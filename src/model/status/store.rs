@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ByCause;
+use super::CountsByCause;
 use crate::text::remedy::Remedy;
 
 /// The store's space, and its counters since it was opened.
@@ -12,9 +12,9 @@ pub struct StoreStatus {
     /// Group commits.
     pub commits: u64,
     /// Syncs to the device, by cause.
-    pub syncs: ByCause,
+    pub syncs: CountsByCause,
     /// Bytes written to the file, by cause.
-    pub bytes_written: ByCause,
+    pub bytes_written: CountsByCause,
     /// Messages enqueued; one message for several queues counts once for each.
     pub messages_enqueued: u64,
     /// Messages removed from their queues: acknowledged, expired, dropped or purged.

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    Batch, BatchId, Committed, FROM_BACKUP_KEY, Op, Page, PageEntry, PageRequest, QueueId, Recovered,
-    RecoveredQueue, Seq, Space,
+    Batch, BatchId, CommitReceipt, FROM_BACKUP_KEY, Op, Page, PageEntry, PageRequest, QueueId,
+    RecoveredQueue, RecoveredState, RowSpace, Seq,
 };
 use crate::message::{DeliveryOptions, Message};
 use crate::time::Wall;
@@ -19,17 +19,17 @@ pub struct StoredQueue {
     scratch: bool,
 }
 
-type RowKey = (Space, Box<[u8]>);
+type RowKey = (RowSpace, Box<[u8]>);
 
 #[derive(Clone, Default)]
-pub struct State {
+pub struct StoreContents {
     pub queues: BTreeMap<QueueId, StoredQueue>,
     pub rows: BTreeMap<RowKey, Box<[u8]>>,
     next_queue: u32,
     newest: Wall,
 }
 
-impl State {
+impl StoreContents {
     fn apply(&mut self, op: &Op) {
         match op {
             Op::Enqueue { message, targets } => {
@@ -71,15 +71,15 @@ impl State {
         }
     }
 
-    pub fn rows_of(&self, space: Space) -> usize {
+    pub fn rows_of(&self, space: RowSpace) -> usize {
         self.rows.keys().filter(|(other, _)| *other == space).count()
     }
 }
 
 #[derive(Default)]
 pub struct FakeStore {
-    pub applied: State,
-    pub durable: State,
+    pub applied: StoreContents,
+    pub durable: StoreContents,
     waiting: VecDeque<Batch>,
     last: BatchId,
     pub urgent: u64,
@@ -113,7 +113,7 @@ impl FakeStore {
     }
 
     /// Makes the oldest `count` batches durable.
-    pub fn commit(&mut self, count: usize) -> Option<Committed> {
+    pub fn commit(&mut self, count: usize) -> Option<CommitReceipt> {
         let mut through = None;
         for _ in 0..count.min(self.waiting.len()) {
             let batch = self.waiting.pop_front()?;
@@ -121,7 +121,7 @@ impl FakeStore {
                 self.durable.apply(op);
             }
             self.durable.newest = batch.wall;
-            through = Some(Committed::through_batch(batch.id));
+            through = Some(CommitReceipt::through_batch(batch.id));
         }
         through
     }
@@ -133,8 +133,9 @@ impl FakeStore {
         if let Some(queue) = self.applied.queues.get(&request.queue) {
             next = queue.tail.max(request.from);
             // Apply the skip condition to each single message, to catch a caller that relies on skipped ones.
-            let wanted =
-                |message: &Message| request.probe.as_ref().is_none_or(|p| p.may_match_message(message));
+            let wanted = |message: &Message| {
+                request.skip_condition.as_ref().is_none_or(|p| p.may_match_message(message))
+            };
             for (seq, (message, options)) in queue.entries.range(request.from..) {
                 if !wanted(message) {
                     continue;
@@ -154,13 +155,13 @@ impl FakeStore {
     }
 
     /// The next [`restart`](Self::restart) finds an earlier copy of `durable`.
-    pub fn restore(&mut self, backup: State) {
+    pub fn restore(&mut self, backup: StoreContents) {
         self.durable = backup;
-        self.durable.rows.insert((Space::Broker, FROM_BACKUP_KEY.into()), Box::default());
+        self.durable.rows.insert((RowSpace::Broker, FROM_BACKUP_KEY.into()), Box::default());
     }
 
     /// Simulates a power cut, which loses all that is not durable. Returns what a new process recovers.
-    pub fn restart(&mut self) -> Recovered {
+    pub fn restart(&mut self) -> RecoveredState {
         self.waiting.clear();
         self.last = BatchId(0);
         self.durable.queues.retain(|_, queue| !queue.scratch);
@@ -172,12 +173,12 @@ impl FakeStore {
             messages: queue.entries.len() as u64,
             bytes: queue.entries.values().map(|(message, _)| u64::from(message.size())).sum(),
         });
-        let mut recovered = Recovered {
+        let mut recovered = RecoveredState {
             queues: queues.collect(),
             next_queue: QueueId(self.durable.next_queue.max(1)),
             newest_wall: self.durable.newest,
-            is_from_backup: self.durable.rows.contains_key(&(Space::Broker, FROM_BACKUP_KEY.into())),
-            ..Recovered::default()
+            is_from_backup: self.durable.rows.contains_key(&(RowSpace::Broker, FROM_BACKUP_KEY.into())),
+            ..RecoveredState::default()
         };
         for ((space, key), value) in &self.durable.rows {
             recovered.push_row(*space, key, value);

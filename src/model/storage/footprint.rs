@@ -8,7 +8,7 @@ pub const NEARLY_EMPTY_BYTES: u64 = 256 << 10;
 
 /// The disk space of one queue's messages behind the write-ahead log, when the store measured it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Footprint {
+pub struct QueueFootprint {
     /// The queue.
     pub queue: QueueId,
     /// The total size of the measured messages.

@@ -1,9 +1,9 @@
 //! The headers that selectors use on a queue; checkpoints index them in segment filters.
 //!
-//! The broker writes them to a row of [`Space::Broker`], which the store reads too.
+//! The broker writes them to a row of [`RowSpace::Broker`], which the store reads too.
 //! Bound: the topic and the [`NAMES_MAX`] most recently used names for each queue.
 
-use super::{QueueId, Space};
+use super::{QueueId, RowSpace};
 use crate::varint::{put_bytes, take_bytes};
 
 /// The most indexed headers of one queue, beside the topic.
@@ -24,7 +24,7 @@ pub struct IndexedHeaders(Vec<Box<str>>);
 
 impl IndexedHeaders {
     /// Records the use of these headers; returns whether one is new.
-    pub fn note<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> bool {
+    pub fn record_use<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> bool {
         let mut is_new = false;
         for name in names.filter(|name| *name != TOPIC) {
             let known = self.0.iter().position(|known| **known == *name);
@@ -41,7 +41,7 @@ impl IndexedHeaders {
         std::iter::once(TOPIC).chain(self.0.iter().map(|name| &**name))
     }
 
-    /// The key of a queue's row in [`Space::Broker`].
+    /// The key of a queue's row in [`RowSpace::Broker`].
     pub fn key(queue: QueueId) -> Box<[u8]> {
         [KEY, &queue.0.to_be_bytes()].concat().into()
     }
@@ -56,8 +56,8 @@ impl IndexedHeaders {
     }
 
     /// The queue whose indexed headers are in this row; `None` for any other row.
-    pub fn queue_of(space: Space, key: &[u8]) -> Option<QueueId> {
-        if space != Space::Broker {
+    pub fn queue_of(space: RowSpace, key: &[u8]) -> Option<QueueId> {
+        if space != RowSpace::Broker {
             return None;
         }
         let key = key.strip_prefix(KEY)?;
@@ -85,16 +85,18 @@ mod tests {
     #[test]
     fn the_last_names_asked_for_are_kept_and_a_row_tells_them_again() {
         let mut asked = IndexedHeaders::default();
-        assert!(asked.note(["a", "topic", "b"].into_iter()) && !asked.note(["b", "a"].into_iter()));
+        assert!(
+            asked.record_use(["a", "topic", "b"].into_iter()) && !asked.record_use(["b", "a"].into_iter())
+        );
         let more: Vec<String> = (0..7).map(|n| n.to_string()).collect();
-        assert!(asked.note(more.iter().map(|name| &**name)));
+        assert!(asked.record_use(more.iter().map(|name| &**name)));
         assert_eq!(asked.names().collect::<Vec<_>>(), ["topic", "a", "0", "1", "2", "3", "4", "5", "6"]);
         assert_eq!(IndexedHeaders::decode(&asked.encode()), asked);
         assert_eq!(
-            IndexedHeaders::queue_of(Space::Broker, &IndexedHeaders::key(QueueId(7))),
+            IndexedHeaders::queue_of(RowSpace::Broker, &IndexedHeaders::key(QueueId(7))),
             Some(QueueId(7))
         );
-        assert_eq!(IndexedHeaders::queue_of(Space::Broker, b"asked/"), None);
+        assert_eq!(IndexedHeaders::queue_of(RowSpace::Broker, b"asked/"), None);
         assert_eq!(IndexedHeaders::decode(&[2, 1, b'a']), IndexedHeaders::default());
     }
 }

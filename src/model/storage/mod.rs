@@ -16,7 +16,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::memory::{PAGE_ENTRY_BYTES, ids_bytes};
-use crate::message::probe::Probe;
+use crate::message::skip_condition::SkipCondition;
 use crate::message::{DeliveryOptions, Message};
 use crate::time::Wall;
 
@@ -34,7 +34,7 @@ pub struct BatchId(pub u64);
 /// The kinds of rows. The discriminant is the first byte of the stored key: never renumber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub enum Space {
+pub enum RowSpace {
     /// Client identifier -> session.
     Session = 1,
     /// Session number and filter -> subscription options.
@@ -61,10 +61,10 @@ pub enum Space {
     Moving = 12,
 }
 
-impl Space {
+impl RowSpace {
     /// The space for a stored discriminant.
     pub fn from_u8(byte: u8) -> Option<Self> {
-        use Space::*;
+        use RowSpace::*;
         [
             Session,
             Subscription,
@@ -86,7 +86,7 @@ impl Space {
 
 /// One queue that gets a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Target {
+pub struct EnqueueTarget {
     /// The queue that gets the message.
     pub queue: QueueId,
     /// The message's sequence number, higher than the queue's last one. Skipped numbers belong to messages
@@ -97,7 +97,7 @@ pub struct Target {
 }
 
 /// The queues that get one message; nearly always one.
-pub type Targets = SmallVec<[Target; 1]>;
+pub type EnqueueTargets = SmallVec<[EnqueueTarget; 1]>;
 
 /// One change. Every operation is idempotent: applied again after a restart it changes nothing.
 #[derive(Clone, Debug)]
@@ -107,7 +107,7 @@ pub enum Op {
         /// The message to append.
         message: Message,
         /// The queues that get the message, at least one.
-        targets: Targets,
+        targets: EnqueueTargets,
     },
     /// `count` messages from `first` on are done with (acknowledged, expired, dropped or purged) and will
     /// never be loaded again. A run holds only messages that were enqueued and not yet settled, or that a
@@ -163,7 +163,7 @@ pub enum Op {
     /// Inserts or replaces a row.
     Put {
         /// Kind of row.
-        space: Space,
+        space: RowSpace,
         /// The row's key, at most 65,535 bytes.
         key: Box<[u8]>,
         /// The row's new value.
@@ -172,7 +172,7 @@ pub enum Op {
     /// Deletes a row.
     Delete {
         /// Kind of row.
-        space: Space,
+        space: RowSpace,
         /// The row's key.
         key: Box<[u8]>,
     },
@@ -188,7 +188,7 @@ pub struct Batch {
     /// Whether to write and sync at once, because somebody waits for the commit. Other batches, such as
     /// consumers' acknowledgements, wait for the next urgent one or the store's linger time.
     pub urgent: bool,
-    /// The newest reading of the stable timeline; recovered as [`Recovered::newest_wall`].
+    /// The newest reading of the stable timeline; recovered as [`RecoveredState::newest_wall`].
     pub wall: Wall,
     /// Memory that the operations keep alive, in bytes: the unit of the bound on what may wait for the store.
     pub memory: usize,
@@ -196,11 +196,11 @@ pub struct Batch {
 
 /// Proof that batches are durable. Only the store makes one, after the sync of the group that holds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Committed {
+pub struct CommitReceipt {
     through: BatchId,
 }
 
-impl Committed {
+impl CommitReceipt {
     /// Declares all batches up to `through` durable. Only for the store's writer after a successful sync, and
     /// for tests without a store.
     #[inline]
@@ -229,7 +229,7 @@ pub struct PageRequest {
     /// The most messages in the page.
     pub messages_max: u32,
     /// A filter: the store may leave out messages that cannot match it.
-    pub probe: Option<Arc<Probe>>,
+    pub skip_condition: Option<Arc<SkipCondition>>,
     /// Whether the request is for browsing, not for delivery.
     pub is_browse: bool,
 }
@@ -277,7 +277,7 @@ pub struct Page {
     /// Equals the queue's tail (its last sequence number plus one, when the request was served) if nothing is
     /// left.
     pub next: Seq,
-    /// Whether the next messages are in an unavailable backlog file; ask again after [`StoreEvent::Back`]. A
+    /// Whether the next messages are in an unavailable backlog file; ask again after [`StoreEvent::BacklogAvailable`]. A
     /// page for browsing holds the other messages.
     pub is_unavailable: bool,
 }
@@ -301,7 +301,7 @@ pub enum Capacity {
 
 /// The space of one file for messages, in bytes on the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct MessageSpace {
     /// Bytes in use, including committed messages that are still in the write-ahead log.
     pub used: u64,
     /// The file is full when this much is in use.
@@ -310,7 +310,7 @@ pub struct Room {
     pub reserve: u64,
 }
 
-impl Room {
+impl MessageSpace {
     /// Whether anything fits.
     #[inline]
     pub fn capacity(&self) -> Capacity {
@@ -343,7 +343,7 @@ pub fn disk_bytes(size: u32) -> u64 {
 #[derive(Debug)]
 pub enum StoreEvent {
     /// Batches became durable.
-    Committed(Committed),
+    Committed(CommitReceipt),
     /// Messages that were asked for.
     Page(Page),
     /// Capacity changed.
@@ -353,11 +353,11 @@ pub enum StoreEvent {
     Backlog(u8, Capacity),
     /// The room of a backlog file, or with `None` of the main file, has changed. An unavailable file has
     /// none. This event precedes the [`Committed`] for the messages that it counts.
-    Room(Option<u8>, Option<Room>),
+    Room(Option<u8>, Option<MessageSpace>),
     /// The disk space of each queue that is not nearly empty, measured anew. It comes only while a file is half full.
-    Footprints(Vec<footprint::Footprint>),
+    Footprints(Vec<footprint::QueueFootprint>),
     /// A backlog file is available again.
-    Back,
+    BacklogAvailable,
     /// A write or a sync failed. Nothing is acknowledged any more, and the process stops with this message.
     Failed(String),
 }
@@ -378,16 +378,16 @@ pub struct RecoveredQueue {
 }
 
 /// One recovered row.
-pub type Row = (Space, Box<[u8]>, Box<[u8]>);
+pub type Row = (RowSpace, Box<[u8]>, Box<[u8]>);
 
 /// What the store knows after it was opened.
 #[derive(Debug, Default)]
-pub struct Recovered {
+pub struct RecoveredState {
     /// All queues, in ascending order.
     pub queues: Vec<RecoveredQueue>,
     /// All rows but those in `unreleased`, ordered by space and key.
     pub rows: Vec<Row>,
-    /// Keys of rows of [`Space::InboundQos2`], whose values say nothing. As a [`Row`] each would take twice
+    /// Keys of rows of [`RowSpace::InboundQos2`], whose values say nothing. As a [`Row`] each would take twice
     /// the memory that the broker needs for it.
     pub unreleased: Vec<[u8; 6]>,
     /// The lowest identifier that no queue ever had.
@@ -397,31 +397,31 @@ pub struct Recovered {
     /// The path to which a damaged file was renamed at this start.
     pub renamed_file: Option<std::path::PathBuf>,
     /// Set if damage has lost rows or records, and no broker has repaired the rest yet.
-    pub salvage: Option<Salvage>,
+    pub salvage: Option<SalvageInfo>,
     /// Whether the store comes from a backup, and no broker has dealt with that yet.
     pub is_from_backup: bool,
 }
 
-impl Recovered {
+impl RecoveredState {
     /// Adds a row behind the others, in its smallest form.
-    pub fn push_row(&mut self, space: Space, key: &[u8], value: &[u8]) {
+    pub fn push_row(&mut self, space: RowSpace, key: &[u8], value: &[u8]) {
         match key.try_into() {
-            Ok(key) if space == Space::InboundQos2 => self.unreleased.push(key),
+            Ok(key) if space == RowSpace::InboundQos2 => self.unreleased.push(key),
             _ => self.rows.push((space, key.into(), value.into())),
         }
     }
 }
 
-/// The row of [`Space::Broker`] that keeps a [`Salvage`]. The broker deletes it when it has dealt with it.
+/// The row of [`RowSpace::Broker`] that keeps a [`SalvageInfo`]. The broker deletes it when it has dealt with it.
 pub const SALVAGE_KEY: &[u8] = b"store/salvage";
 
-/// The row of [`Space::Broker`] behind [`Recovered::is_from_backup`]. The broker deletes it when it has dealt
+/// The row of [`RowSpace::Broker`] behind [`RecoveredState::is_from_backup`]. The broker deletes it when it has dealt
 /// with it.
 pub const FROM_BACKUP_KEY: &[u8] = b"store/from-backup";
 
 /// What the store knows of the operations that were lost to damage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Salvage {
+pub struct SalvageInfo {
     /// A queue from this one on may be missing because its creation is lost. An older one was deleted.
     pub first_new: QueueId,
     /// Runs of messages that are settled or lost, above their queues' heads: queue and first number -> end.

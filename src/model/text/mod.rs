@@ -64,7 +64,7 @@ pub fn time_of_day(millis: u64) -> String {
 /// The listed `names` of `count` things: `a`, `a and b`, `a, b and 9 more`.
 pub fn some_of(names: &[impl AsRef<str>], count: u64) -> String {
     let unlisted = count.saturating_sub(names.len() as u64);
-    let more = (unlisted > 0).then(|| format!("{} more", crate::refusals::text::grouped(unlisted)));
+    let more = (unlisted > 0).then(|| format!("{} more", crate::rejections::text::grouped(unlisted)));
     let parts: Vec<&str> = names.iter().map(AsRef::as_ref).chain(more.as_deref()).collect();
     match &parts[..] {
         [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
@@ -84,7 +84,7 @@ pub fn waiting(count: u64) -> String {
 
 /// A count with the singular or the plural.
 pub fn counted(count: u64, one: &str, many: &str) -> String {
-    let number = crate::refusals::text::grouped(count);
+    let number = crate::rejections::text::grouped(count);
     format!("{number} {}", if count == 1 { one } else { many })
 }
 
@@ -109,17 +109,17 @@ pub fn reason(text: &str) -> &str {
 
 /// A peer's error text as a [`reason`], truncated and sanitized for use in a sentence.
 pub fn cause(text: &str) -> Box<str> {
-    crate::refusals::text::plain(reason(text), CAUSE_BYTES_MAX)
+    crate::rejections::text::plain(reason(text), CAUSE_BYTES_MAX)
 }
 
 /// A topic or a filter, bounded and sanitized.
 pub fn topic(text: &str) -> Box<str> {
-    crate::refusals::text::plain(text, crate::link::ledger::TOPIC_BYTES_MAX)
+    crate::rejections::text::plain(text, crate::bridge::ledger::TOPIC_BYTES_MAX)
 }
 
 /// A name from a peer or a user, bounded and sanitized.
 pub fn name(text: &str) -> Box<str> {
-    crate::refusals::text::plain(text, 60)
+    crate::rejections::text::plain(text, 60)
 }
 
 /// An address as a URL.

@@ -9,7 +9,7 @@ const COMMAND_START: &str = "\n  ";
 
 /// The side of a TLS connection that presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum TlsSide {
     /// A listener or a central broker.
     Server,
     /// A device or a bridge.
@@ -17,10 +17,10 @@ pub enum Holder {
 }
 
 /// The command that makes a certificate of version 3 from the request of an older one.
-pub fn command(holder: Holder) -> String {
-    let extension = match holder {
-        Holder::Server => "subjectAltName=DNS:HOST",
-        Holder::Client => "basicConstraints=CA:FALSE",
+pub fn command(side: TlsSide) -> String {
+    let extension = match side {
+        TlsSide::Server => "subjectAltName=DNS:HOST",
+        TlsSide::Client => "basicConstraints=CA:FALSE",
     };
     format!(
         "echo {extension} >v3.ext && openssl x509 -req -in CSRFILE -CA ca.crt -CAkey ca.key -CAcreateserial \
@@ -29,12 +29,12 @@ pub fn command(holder: Holder) -> String {
 }
 
 /// `sentence`, and below it the [`command`].
-pub fn advice(sentence: &str, holder: Holder) -> String {
-    let note = match holder {
-        Holder::Server => ". HOST is the name that its peers connect to; for an address, write IP for DNS",
-        Holder::Client => "",
+pub fn advice(sentence: &str, side: TlsSide) -> String {
+    let hint = match side {
+        TlsSide::Server => ". HOST is the name that its peers connect to; for an address, write IP for DNS",
+        TlsSide::Client => "",
     };
-    format!("{sentence}{note}:{COMMAND_START}{}", command(holder))
+    format!("{sentence}{hint}:{COMMAND_START}{}", command(side))
 }
 
 /// A text that may end with [`advice`], for the log, where an event is one line.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub use calendar::{
     CONFIRMING_JUMP_MILLIS_MIN, Calendar, ClockState, DATE_MIN, DOUBT_UPTIME_MILLIS_MAX, JUMP_MILLIS_MIN,
-    Start, SystemDate,
+    StartupClocks, SystemDate,
 };
 
 /// Monotonic time in microseconds since the process started.

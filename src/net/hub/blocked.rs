@@ -9,17 +9,17 @@
 
 use std::collections::VecDeque;
 
-use tidegate_broker::NotNow;
-use tidegate_broker::queue::flow_control::Wait;
+use tidegate_broker::DeferredCommand;
+use tidegate_broker::queue::flow_control::ConsumerWait;
 use tidegate_model::api::TransactionAction;
-use tidegate_model::limits::BLOCKED_COMMANDS_PART;
+use tidegate_model::limits::BLOCKED_COMMANDS_DIVISOR;
 use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Mono};
 
 /// What a command waits for.
 #[derive(Debug)]
 pub(super) enum WaitReason {
     Room { until: Mono },
-    Consumer(Wait),
+    Consumer(ConsumerWait),
 }
 
 #[derive(Debug)]
@@ -91,7 +91,7 @@ impl BlockedCommands {
             WaitReason::Room { .. } => (self.bytes_for_room + bytes, 0),
             WaitReason::Consumer(_) => (self.bytes_for_consumers + bytes, self.bytes_for_room),
         };
-        own <= self.buffers_bytes_max / BLOCKED_COMMANDS_PART
+        own <= self.buffers_bytes_max / BLOCKED_COMMANDS_DIVISOR
             && buffered + other + own <= self.buffers_bytes_max
     }
 
@@ -131,7 +131,7 @@ impl BlockedCommands {
 
     /// Blocks a retried command again. It keeps its position if it waits for the same reason as before. Otherwise
     /// it is removed and returned.
-    pub(super) fn put_back(&mut self, at: usize, later: NotNow) -> Option<NotNow> {
+    pub(super) fn put_back(&mut self, at: usize, later: DeferredCommand) -> Option<DeferredCommand> {
         let blocked = &mut self.list[at];
         match (&mut blocked.reason, &later.consumer) {
             (WaitReason::Room { .. }, None) => self.next = at + 1,
@@ -184,7 +184,7 @@ impl BlockedCommands {
     }
 
     /// Begins a new round of retries if the broker has made room since the last one.
-    pub(super) fn note_room(&mut self, room_made: u64) {
+    pub(super) fn on_room_made(&mut self, room_made: u64) {
         if std::mem::replace(&mut self.room_seen, room_made) != room_made {
             self.retry_all_for_room();
         }
@@ -206,7 +206,7 @@ impl BlockedCommands {
 
     /// Records the broker's counter of consumer progress. Returns whether the commands that wait for
     /// consumers must be checked now.
-    pub(super) fn note_progress(&mut self, progress: u64) -> bool {
+    pub(super) fn record_progress(&mut self, progress: u64) -> bool {
         let has_moved = std::mem::replace(&mut self.progress_seen, progress) != progress;
         std::mem::take(&mut self.has_more) || has_moved
     }
@@ -217,7 +217,7 @@ impl BlockedCommands {
     }
 
     /// The `nth` command that waits for a consumer: its position, connection and wait.
-    pub(super) fn for_consumer(&self, nth: usize) -> Option<(usize, ConnId, &Wait)> {
+    pub(super) fn for_consumer(&self, nth: usize) -> Option<(usize, ConnId, &ConsumerWait)> {
         let at = self.for_room + nth;
         match self.list.get(at)? {
             BlockedCommand { id, reason: WaitReason::Consumer(wait), .. } => Some((at, *id, wait)),
@@ -261,18 +261,20 @@ mod tests {
     fn retry(blocked: &mut BlockedCommands) -> u64 {
         let at = blocked.next_for_room();
         let (id, command) = blocked.take(at);
-        assert!(blocked.put_back(at, NotNow { command: Box::new(command), consumer: None }).is_none());
+        assert!(
+            blocked.put_back(at, DeferredCommand { command: Box::new(command), consumer: None }).is_none()
+        );
         id.0
     }
 
     #[test]
     fn a_new_round_goes_on_where_the_last_one_stopped() {
         let mut blocked = three();
-        blocked.note_room(0);
+        blocked.on_room_made(0);
         assert!(!blocked.has_untried());
-        blocked.note_room(1);
+        blocked.on_room_made(1);
         assert_eq!(retry(&mut blocked), 1);
-        blocked.note_room(2);
+        blocked.on_room_made(2);
         assert_eq!([(); 3].map(|()| retry(&mut blocked)), [2, 3, 1]);
         assert!(!blocked.has_untried());
     }

@@ -39,7 +39,7 @@ impl BusyPublishers {
     }
 
     #[inline]
-    pub(super) fn note_read(&mut self, id: ConnId, bytes: usize, now: Mono) {
+    pub(super) fn record_read(&mut self, id: ConnId, bytes: usize, now: Mono) {
         if bytes < FULL_READ_BYTES_MIN
             && !self.0.is_empty()
             && let Some(busy) = self.0.get_mut(&id)
@@ -50,7 +50,7 @@ impl BusyPublishers {
 
     /// Records that the publisher is about to be blocked. Returns whether it is late, in which case its messages
     /// must pass instead.
-    pub(super) fn note_block(&mut self, id: ConnId, has_keep_alive: bool, now: Mono) -> bool {
+    pub(super) fn record_block(&mut self, id: ConnId, has_keep_alive: bool, now: Mono) -> bool {
         let busy = self.0.entry(id).or_insert(Busy { since: now, blocked: now });
         if !busy.is_recent(now) {
             busy.since = now;
@@ -78,8 +78,8 @@ mod tests {
     fn late(bytes: usize) -> Vec<u64> {
         let mut busy = BusyPublishers::default();
         let is_late = |half: &u64| {
-            busy.note_read(ConnId(1), bytes, Mono(half * 500_000));
-            busy.note_block(ConnId(1), true, Mono(half * 500_000))
+            busy.record_read(ConnId(1), bytes, Mono(half * 500_000));
+            busy.record_block(ConnId(1), true, Mono(half * 500_000))
         };
         (0..28).filter(is_late).collect()
     }

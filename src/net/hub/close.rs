@@ -1,11 +1,11 @@
 //! Closes connections in two steps. A connection first *ends*: its input is ignored, and its last bytes are
 //! written. Then the driver closes its socket.
 
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 use tidegate_model::{ClientCommand, ClientEvent, CloseReason, ConnId, Now};
 
 use super::peer::Peer;
-use super::{ConnectionLimit, Ending, Hub, choose_displaced, verbose};
+use super::{ConnectionLimit, DisconnectReason, Hub, choose_displaced, verbose};
 use crate::detect::wrong_port;
 use crate::origin::PeerAddress;
 
@@ -16,7 +16,7 @@ impl Hub {
     /// Handles the end of a connection's input: the peer closed its side, or the socket failed.
     pub fn lost(&mut self, id: ConnId, now: Now) {
         let Some(key) = self.slots.key(id) else { return };
-        self.note_end(key, Ending::Lost, now);
+        self.record_end(key, DisconnectReason::Lost, now);
         let slot = &mut self.slots[key];
         let is_between_packets = !slot.ending && slot.input.bytes().is_empty();
         // A STOMP client may close its sending side and still wait for its RECEIPT frames.
@@ -30,10 +30,10 @@ impl Hub {
         let left_before_login = !slot.peer.is_open() && !self.logins.is_undecided(slot);
         if is_tls && is_between_packets && left_before_login {
             // Record a TLS peer that left before its login: it has often rejected our certificate.
-            self.rejections.note_peer(
+            self.rejections.record_peer(
                 slot,
                 &self.broker,
-                Cause::TlsLeft,
+                RejectionCause::TlsLeft,
                 "right after the TLS handshake",
                 now,
             );
@@ -43,7 +43,7 @@ impl Hub {
             && let Some((cause, detail)) = wrong_port(slot.input.bytes(), wanted)
         {
             // Record a client at the wrong port now, since it usually gives up before the login timeout.
-            self.rejections.note_peer(slot, &self.broker, cause, &detail, now);
+            self.rejections.record_peer(slot, &self.broker, cause, &detail, now);
         }
         self.end_by_peer(key, now);
         self.finish_turn(now);
@@ -52,7 +52,7 @@ impl Hub {
     /// Ends a connection whose socket has failed in both directions, and discards its unwritten output.
     pub fn abandon(&mut self, id: ConnId, now: Now) {
         if let Some(key) = self.slots.key(id).filter(|key| !self.slots[*key].ending) {
-            self.note_end(key, Ending::Lost, now);
+            self.record_end(key, DisconnectReason::Lost, now);
             self.end_by_peer(key, now);
         }
         self.write_failed(id, now);
@@ -62,7 +62,7 @@ impl Hub {
     /// find no trace of the client. It counts as no failed login, since the password may be right.
     fn end_by_peer(&mut self, key: usize, now: Now) {
         if let Some(who) = self.logins.awaiting_job(&self.slots[key]) {
-            self.rejections.note_abandoned_login(who, now);
+            self.rejections.record_abandoned_login(who, now);
         }
         self.end_as_lost(key, now);
     }
@@ -72,7 +72,7 @@ impl Hub {
     pub fn disconnect(&mut self, id: ConnId, now: Now) -> bool {
         let is_client = |key: &usize| !self.slots[*key].ending && self.slots[*key].origin.is_some();
         let Some(key) = self.slots.key(self.slots.carrier(id)).filter(is_client) else { return false };
-        self.note_end(key, Ending::Operator, now);
+        self.record_end(key, DisconnectReason::Operator, now);
         self.end_as_lost(key, now);
         self.finish_turn(now);
         true
@@ -96,7 +96,7 @@ impl Hub {
         let slot = choose_displaced(silent.map(|slot| (slot, slot.address())))?;
         if !slot.ending {
             let time = format!("the time until a new connection needed its place ({})", limit.key());
-            self.rejections.note_peer(slot, &self.broker, Cause::NoLogin, &time, now);
+            self.rejections.record_peer(slot, &self.broker, RejectionCause::NoLogin, &time, now);
         }
         Some(slot.id)
     }
@@ -116,7 +116,7 @@ impl Hub {
     #[cold]
     pub(super) fn close_for_read_buffers(&mut self, key: usize, now: Now) {
         self.traffic.read_buffer_limit += 1;
-        self.rejections.note_peer(&self.slots[key], &self.broker, Cause::Slow, "", now);
+        self.rejections.record_peer(&self.slots[key], &self.broker, RejectionCause::Slow, "", now);
         self.close_with(key, CloseReason::QuotaExceeded, now);
     }
 
@@ -134,7 +134,7 @@ impl Hub {
     /// Stops reading the connection, and tells the broker that it has ended.
     pub(super) fn end_as_lost(&mut self, key: usize, now: Now) {
         let id = self.slots[key].id;
-        self.note_end(key, Ending::Closed, now);
+        self.record_end(key, DisconnectReason::Closed, now);
         self.discard_input(key, now);
         self.end_branches(key, now);
         self.logins.forget(id);
@@ -146,11 +146,11 @@ impl Hub {
 
     /// Records why the connection ends, unless a reason is known already.
     #[cold]
-    pub(super) fn note_end(&mut self, key: usize, ending: Ending, now: Now) {
+    pub(super) fn record_end(&mut self, key: usize, ending: DisconnectReason, now: Now) {
         let slot = &mut self.slots[key];
-        let ending = if has_disconnected(&mut slot.peer) { Ending::Clean } else { ending };
+        let ending = if has_disconnected(&mut slot.peer) { DisconnectReason::Clean } else { ending };
         verbose::ended(slot, ending);
-        self.history.note_end(slot.id, ending, slot.rates.get().published_s(), now);
+        self.history.record_end(slot.id, ending, slot.rates.get().published_s(), now);
     }
 
     /// Discards the connection's buffered packets and its blocked command.
@@ -185,7 +185,7 @@ impl Hub {
     /// Removes a connection whose socket has been closed.
     pub fn closed(&mut self, id: ConnId, now: Now) {
         let Some(key) = self.slots.key(id) else { return };
-        self.note_end(key, Ending::Lost, now);
+        self.record_end(key, DisconnectReason::Lost, now);
         self.end_branches(key, now);
         self.discard_input(key, now);
         self.newcomers.remove(id);

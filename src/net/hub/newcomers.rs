@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use hashbrown::HashMap;
 use tidegate_model::ConnId;
 
-use crate::origin::Origin;
+use crate::origin::ConnectionOrigin;
 
 /// The number of oldest connections among which the one to displace is chosen.
 const COMPARED_MAX: usize = 1024;
@@ -29,7 +29,7 @@ pub enum ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    pub(super) fn counts(self, origin: &Origin) -> bool {
+    pub(super) fn counts(self, origin: &ConnectionOrigin) -> bool {
         match self {
             Self::Total => true,
             Self::Listener(listener) => origin.listener == listener,
@@ -51,9 +51,9 @@ impl ConnectionLimit {
 
 /// The connections that have not logged in. Identifiers sort by age.
 #[derive(Debug, Default)]
-pub(super) struct Newcomers(BTreeSet<ConnId>);
+pub(super) struct ConnectionsBeforeLogin(BTreeSet<ConnId>);
 
-impl Newcomers {
+impl ConnectionsBeforeLogin {
     pub(super) fn add(&mut self, id: ConnId) {
         self.0.insert(id);
     }

@@ -15,14 +15,14 @@ use tidegate_model::ConnId;
 
 /// The paused connections. Each is here once.
 #[derive(Debug, Default)]
-pub(super) struct Paused {
+pub(super) struct PausedConnections {
     /// The paused connections, oldest first, each with the moment at which its acks are durable.
     list: VecDeque<(ConnId, CommitPoint)>,
     /// Whether the last turn ended although the first connection could have been resumed.
     has_more: bool,
 }
 
-impl Paused {
+impl PausedConnections {
     pub(super) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }

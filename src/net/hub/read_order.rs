@@ -10,10 +10,10 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::limits::SMALL_PACKETS_PART;
+use tidegate_model::limits::SMALL_PACKETS_DIVISOR;
 use tidegate_model::{ConnId, Mono};
 
-use super::connections::{Connections, Slot};
+use super::connections::{ConnectionState, Connections};
 
 /// The longest wait in the queue, in milliseconds; a client may be waiting for its PINGRESP.
 const QUEUED_MILLIS_MAX: u64 = 2_000;
@@ -40,15 +40,15 @@ enum State {
 
 /// A connection's admission to reading.
 #[derive(Debug, Default)]
-pub(super) struct Admission(State);
+pub(super) struct ReadAdmission(State);
 
-impl Admission {
+impl ReadAdmission {
     pub(super) fn is_queued(&self) -> bool {
         self.0 == State::Queued
     }
 
     /// Records that the client has sent something after its login.
-    pub(super) fn note_input(&mut self) {
+    pub(super) fn record_input(&mut self) {
         if self.0 == State::New {
             self.0 = State::Known;
         }
@@ -61,7 +61,7 @@ pub(super) struct ReadCandidate {
     /// Whether the connection was blocked for a consumer recently.
     pub(super) is_busy: bool,
     /// Whether any commands are blocked for consumers now.
-    pub(super) others_are_held: bool,
+    pub(super) others_are_blocked: bool,
 }
 
 /// Connections that are read when there is room.
@@ -78,7 +78,7 @@ impl ReadOrder {
         Self {
             queue: VecDeque::new(),
             admitted: 0,
-            quarter_bytes: buffers_bytes_max / SMALL_PACKETS_PART / 4,
+            quarter_bytes: buffers_bytes_max / SMALL_PACKETS_DIVISOR / 4,
         }
     }
 
@@ -117,9 +117,15 @@ impl ReadOrder {
     }
 
     /// Queues the connection unless it is exempt. Returns whether it is queued.
-    pub(super) fn queue(&mut self, slot: &mut Slot, candidate: ReadCandidate, kept: u64, now: Mono) -> bool {
+    pub(super) fn queue(
+        &mut self,
+        slot: &mut ConnectionState,
+        candidate: ReadCandidate,
+        kept: u64,
+        now: Mono,
+    ) -> bool {
         // Exempt a connection with a partial packet, which may complete it, unless other commands are blocked.
-        let has_begun = !slot.input.bytes().is_empty() && !candidate.others_are_held;
+        let has_begun = !slot.input.bytes().is_empty() && !candidate.others_are_blocked;
         let has_turn = match slot.admission.0 {
             State::Known => !candidate.is_busy && !self.exceeds(kept, 12),
             state => state == State::Admitted,
@@ -136,7 +142,7 @@ impl ReadOrder {
 
     /// Ends the admission of a connection that was read or has closed.
     #[inline]
-    pub(super) fn note_read(&mut self, slots: &mut Connections, id: ConnId) {
+    pub(super) fn on_read(&mut self, slots: &mut Connections, id: ConnId) {
         if self.admitted > 0
             && let Some(slot) = slots.get_mut(id).filter(|slot| slot.admission.0 == State::Admitted)
         {
@@ -146,10 +152,10 @@ impl ReadOrder {
     }
 
     /// Admits connections while there is room, and one in each turn that has waited too long.
-    pub(super) fn admit(&mut self, slots: &mut Connections, kept: u64, others_are_held: bool, now: Mono) {
+    pub(super) fn admit(&mut self, slots: &mut Connections, kept: u64, others_are_blocked: bool, now: Mono) {
         for _ in 0..ADMITTED_PER_TURN_MAX {
             let has_begun = |id: ConnId| slots.get(id).is_none_or(|slot| !slot.input.bytes().is_empty());
-            let next = match (self.exceeds(kept, 2), others_are_held) {
+            let next = match (self.exceeds(kept, 2), others_are_blocked) {
                 (false, _) => self.queue.front().map(|_| 0),
                 // Admit only connections with a partial packet while memory is short: completing one frees its
                 // buffer.

@@ -38,7 +38,7 @@ pub struct MessageRates {
 impl MessageRates {
     /// Counts a read, from the messages and bytes of all connections before and after it.
     #[inline]
-    pub(super) fn note_read(&mut self, before: PublishedTotals, after: PublishedTotals, now: Mono) {
+    pub(super) fn record_read(&mut self, before: PublishedTotals, after: PublishedTotals, now: Mono) {
         self.messages = self.messages.saturating_add((after.messages - before.messages) as u32);
         self.bytes = self.bytes.saturating_add((after.bytes - before.bytes) as u32);
         self.heard_s = (now.as_millis() / 1000) as u32;
@@ -49,7 +49,7 @@ impl MessageRates {
 
     /// Counts a message delivered to the client.
     #[inline]
-    pub(super) fn note_delivered(&mut self) {
+    pub(super) fn record_delivered(&mut self) {
         self.delivered = self.delivered.saturating_add(1);
     }
 

@@ -5,14 +5,14 @@
 
 use std::fmt::Display;
 
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tracing::field::display;
 use tracing::level_filters::LevelFilter;
 use tracing::{debug, trace};
 
-use super::Ending;
-use super::connections::Slot;
-use crate::adapter::{Direction, Step};
+use super::DisconnectReason;
+use super::connections::ConnectionState;
+use crate::adapter::{DecodeStep, Direction};
 use crate::detect::wrong_port;
 
 const CONNECTIONS: &str = "tidegate_net::connections";
@@ -28,36 +28,36 @@ pub(super) fn logs_packets() -> bool {
 /// Logs the packet at the front of `input`, if `step` has taken or rejected it.
 #[cold]
 #[inline(never)]
-pub(super) fn received(slot: &Slot, input: &[u8], step: &Step) {
+pub(super) fn received(slot: &ConnectionState, input: &[u8], step: &DecodeStep) {
     match step {
-        Step::Command { used, .. }
-        | Step::OpenBranch { used, .. }
-        | Step::Branch { used, .. }
-        | Step::Login { used, .. }
-        | Step::Authenticate { used, .. }
-        | Step::Answered { used } => packets(slot, Direction::Received, &input[..*used]),
+        DecodeStep::Command { used, .. }
+        | DecodeStep::OpenBranch { used, .. }
+        | DecodeStep::Branch { used, .. }
+        | DecodeStep::Login { used, .. }
+        | DecodeStep::Authenticate { used, .. }
+        | DecodeStep::HandledLocally { used } => packets(slot, Direction::Received, &input[..*used]),
         // Log no packet for a peer at the wrong port: the bytes of another protocol would decode as nonsense.
-        Step::End if is_at_wrong_port(slot, input) => {}
-        Step::End => packets(slot, Direction::Rejected, input),
-        Step::Incomplete { .. } | Step::Blocked => {}
+        DecodeStep::End if is_at_wrong_port(slot, input) => {}
+        DecodeStep::End => packets(slot, Direction::Rejected, input),
+        DecodeStep::Incomplete { .. } | DecodeStep::Blocked => {}
     }
 }
 
 /// Logs the packets in the last `bytes` of the connection's outbox.
 #[cold]
 #[inline(never)]
-pub(super) fn sent(slot: &Slot, bytes: usize) {
+pub(super) fn sent(slot: &ConnectionState, bytes: usize) {
     for run in slot.outbox.copied_among_last(bytes) {
         packets(slot, Direction::Sent, run);
     }
 }
 
-pub(super) fn opened(slot: &Slot) {
+pub(super) fn opened(slot: &ConnectionState) {
     debug!(target: CONNECTIONS, address = address(slot), "a connection is open");
 }
 
 /// `user` must be a name that the gateway knows: an unknown one may be a token.
-pub(super) fn logged_in(slot: &Slot, user: Option<&str>) {
+pub(super) fn logged_in(slot: &ConnectionState, user: Option<&str>) {
     debug!(
         target: CONNECTIONS,
         client = client(slot).as_deref(),
@@ -69,12 +69,12 @@ pub(super) fn logged_in(slot: &Slot, user: Option<&str>) {
 }
 
 /// Logs the end of a client's connection, with the first reason that becomes known.
-pub(super) fn ended(slot: &mut Slot, ending: Ending) {
+pub(super) fn ended(slot: &mut ConnectionState, ending: DisconnectReason) {
     let was_logged = std::mem::replace(&mut slot.is_end_logged, true);
     if !was_logged && slot.origin.is_some() {
         // Report a rejected login as closed by the gateway, although the lost socket is the first end seen here.
         let was_rejected = slot.ending && slot.client.is_none();
-        let (_, why) = if was_rejected { Ending::Closed } else { ending }.describe();
+        let (_, why) = if was_rejected { DisconnectReason::Closed } else { ending }.describe();
         debug!(
             target: CONNECTIONS,
             client = client(slot).as_deref(),
@@ -84,11 +84,11 @@ pub(super) fn ended(slot: &mut Slot, ending: Ending) {
     }
 }
 
-fn is_at_wrong_port(slot: &Slot, input: &[u8]) -> bool {
+fn is_at_wrong_port(slot: &ConnectionState, input: &[u8]) -> bool {
     slot.client.is_none() && slot.peer.protocol().is_some_and(|wanted| wrong_port(input, wanted).is_some())
 }
 
-fn packets(slot: &Slot, direction: Direction, bytes: &[u8]) {
+fn packets(slot: &ConnectionState, direction: Direction, bytes: &[u8]) {
     let verb = match direction {
         Direction::Received => "received",
         Direction::Rejected => "received and rejected",
@@ -99,16 +99,16 @@ fn packets(slot: &Slot, direction: Direction, bytes: &[u8]) {
     });
 }
 
-fn client(slot: &Slot) -> Option<Box<str>> {
+fn client(slot: &ConnectionState) -> Option<Box<str>> {
     slot.client.as_ref().map(|client| plain(client, NAME_BYTES_MAX))
 }
 
-fn address(slot: &Slot) -> Option<impl tracing::Value> {
+fn address(slot: &ConnectionState) -> Option<impl tracing::Value> {
     slot.origin.as_ref().map(|origin| display(origin.peer))
 }
 
 /// Such as `MQTT 3.1.1`.
-fn protocol(slot: &Slot) -> Option<String> {
+fn protocol(slot: &ConnectionState) -> Option<String> {
     let (version, _) = slot.peer.negotiated()?;
     Some(format!("{:?} {version}", slot.peer.protocol()?).to_uppercase())
 }

@@ -9,22 +9,22 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_broker::NotNow;
+use tidegate_broker::DeferredCommand;
 use tidegate_model::{ClientCommand, ConnId, Now};
 
 use super::Hub;
 use super::blocked::{WaitReason, memory};
 use super::busy::PASSING_MICROS;
-use super::connections::Slot;
+use super::connections::ConnectionState;
 use super::deadlines::GRACE_MILLIS;
-use super::input::Executed;
+use super::input::ExecuteOutcome;
 
 /// The most connections that one turn resumes, for each reason to wait. Their buffered input is handled too.
 const RESUMED_PER_TURN_MAX: usize = 64;
 
 /// Why the hub does not read a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WaitsFor {
+pub enum ReadPauseReason {
     /// Its last message has found a queue or the disk full.
     Room,
     /// A consumer of its last message has to catch up.
@@ -52,15 +52,15 @@ impl Hub {
     }
 
     /// Why the connection is not read. `None`: it is read, or waits only for its turn or its own peer.
-    pub fn waits_for(&self, id: ConnId) -> Option<WaitsFor> {
+    pub fn waits_for(&self, id: ConnId) -> Option<ReadPauseReason> {
         let slot = self.slots.get(self.slots.carrier(id))?;
         if !slot.blocked {
-            return slot.input.awaits_reservation().then_some(WaitsFor::ReadBuffers);
+            return slot.input.awaits_reservation().then_some(ReadPauseReason::ReadBuffers);
         }
         Some(match self.blocked.reason_of(slot.id) {
-            Some(WaitReason::Consumer(_)) => WaitsFor::Consumer,
-            Some(WaitReason::Room { .. }) if !self.store_is_behind => WaitsFor::Room,
-            Some(WaitReason::Room { .. }) | None => WaitsFor::Store,
+            Some(WaitReason::Consumer(_)) => ReadPauseReason::Consumer,
+            Some(WaitReason::Room { .. }) if !self.store_is_behind => ReadPauseReason::Room,
+            Some(WaitReason::Room { .. }) | None => ReadPauseReason::Store,
         })
     }
 
@@ -79,19 +79,19 @@ impl Hub {
 
     /// Blocks a command that cannot run yet. If there is no memory to keep it, the command does not wait for
     /// its consumer, whose queue spills to disk if it must; and it is rejected if it finds no room.
-    pub(super) fn block(&mut self, key: usize, later: NotNow, now: Now) -> Executed {
-        let NotNow { mut command, consumer } = later;
+    pub(super) fn block(&mut self, key: usize, later: DeferredCommand, now: Now) -> ExecuteOutcome {
+        let DeferredCommand { mut command, consumer } = later;
         if let Some(mut wait) = consumer {
             let slot = &mut self.slots[key];
             // Mark a connection with branches as owing acks, since theirs wait behind this command too.
             wait.owes = slot.peer.stomp().is_some_and(|adapter| !adapter.branches().is_empty());
             // Charge nothing for a large packet, whose reservation accounts for it already.
             let bytes = if slot.input.has_reservation() { 0 } else { memory(&command) };
-            let is_late = self.busy.note_block(slot.id, slot.peer.deadline().is_some(), now.mono);
+            let is_late = self.busy.record_block(slot.id, slot.peer.deadline().is_some(), now.mono);
             let reason = WaitReason::Consumer(wait);
             if !is_late && self.blocked.fits(&reason, bytes, self.buffers.bytes()) {
                 self.add_blocked(key, command, bytes, reason, now);
-                return Executed::Waits;
+                return ExecuteOutcome::Waits;
             }
             self.broker.let_through(slot.id, if is_late { PASSING_MICROS } else { 1 }, now);
             match self.carry_out(key, *command, true, now) {
@@ -103,13 +103,13 @@ impl Hub {
         let millis = self.limits.publisher_wait_millis_max;
         let reason = WaitReason::Room { until: now.mono.plus_millis(millis.into()) };
         if millis == 0 || !self.blocked.fits(&reason, bytes, self.buffers.bytes()) {
-            return self.carry_out(key, *command, false, now).unwrap_or(Executed::Continue);
+            return self.carry_out(key, *command, false, now).unwrap_or(ExecuteOutcome::Continue);
         }
         self.add_blocked(key, command, bytes, reason, now);
         if !self.store_is_behind {
             self.traffic.waited_for_room += 1;
         }
-        Executed::Waits
+        ExecuteOutcome::Waits
     }
 
     fn add_blocked(
@@ -122,7 +122,7 @@ impl Hub {
     ) {
         debug_assert!(!self.slots[key].blocked, "a connection has one blocked command or one pause");
         self.slots[key].blocked = true;
-        self.buffers.note_blocked(&mut self.slots, key, memory(&command), &reason, now.mono);
+        self.buffers.on_blocked(&mut self.slots, key, memory(&command), &reason, now.mono);
         self.blocked.add(self.slots[key].id, command, bytes, reason, self.broker.room_made());
     }
 
@@ -130,12 +130,13 @@ impl Hub {
     /// above the high mark. Returns whether it was paused.
     #[cold]
     #[inline(never)]
-    pub(super) fn pause_for_answers(&mut self, key: usize, cause: ConnId) -> bool {
+    pub(super) fn pause_for_pending_acks(&mut self, key: usize, cause: ConnId) -> bool {
         let slot = &self.slots[key];
         // Pause only if there is memory to buffer the rest of the read, or the waiting acks are at their limit.
-        let has_room = !self.read_order.exceeds_share(self.small_packet_bytes()) || self.answers_are_full();
+        let has_room =
+            !self.read_order.exceeds_share(self.small_packet_bytes()) || self.pending_acks_are_full();
         let is_cause = self.slots.carrier(cause) == slot.id;
-        let pauses = is_cause && !slot.ending && has_room && self.broker.has_many_answers();
+        let pauses = is_cause && !slot.ending && has_room && self.broker.has_many_pending_acks();
         if pauses {
             self.pause(key);
         }
@@ -176,7 +177,7 @@ impl Hub {
             }
         }
 
-        let would_park = |slot: &Slot| {
+        let would_park = |slot: &ConnectionState| {
             let Some(topic) = slot.peer.announced_topic(slot.input.bytes()) else { return false };
             topics.contains(&*topic)
                 || self.broker.queues_of_topic(&topic).iter().any(|key| full_queues.contains(key))
@@ -186,7 +187,7 @@ impl Hub {
 
     /// Retries commands whose consumers have caught up or are no longer waited for.
     fn retry_for_consumers(&mut self, now: Now) -> bool {
-        if !self.blocked.note_progress(self.broker.flow_control_changes()) {
+        if !self.blocked.record_progress(self.broker.flow_control_changes()) {
             return false;
         }
         let mut nth = 0;
@@ -208,7 +209,7 @@ impl Hub {
     }
 
     fn retry_for_room(&mut self, now: Now) -> bool {
-        self.blocked.note_room(self.broker.room_made());
+        self.blocked.on_room_made(self.broker.room_made());
         let mut any_done = false;
         for _ in 0..RESUMED_PER_TURN_MAX {
             if !self.blocked.has_untried_for_room() || self.has_to_submit_first() {
@@ -223,7 +224,7 @@ impl Hub {
     }
 
     /// Rejects commands that have waited for room too long. No wait ends while the broker is saturated.
-    pub(super) fn refuse_overdue(&mut self, now: Now) {
+    pub(super) fn reject_overdue(&mut self, now: Now) {
         while self.blocked.next_timeout().is_some_and(|at| at <= now.mono) && !self.broker.is_saturated() {
             self.retry(0, false, now);
         }
@@ -246,10 +247,10 @@ impl Hub {
             },
             done => {
                 self.blocked.give_up_place(at);
-                done.unwrap_or(Executed::Continue)
+                done.unwrap_or(ExecuteOutcome::Continue)
             }
         };
-        if executed == Executed::Waits {
+        if executed == ExecuteOutcome::Waits {
             return Retried::Moved;
         }
         self.resume_reading(id, executed, now);
@@ -262,8 +263,8 @@ impl Hub {
         self.paused.set_has_more(false);
         let mut resumed = 0;
         while let Some(durable) = self.paused.first()
-            && !self.answers_are_full()
-            && (!self.broker.has_many_answers() || self.broker.is_written(durable))
+            && !self.pending_acks_are_full()
+            && (!self.broker.has_many_pending_acks() || self.broker.is_written(durable))
         {
             if resumed == RESUMED_PER_TURN_MAX || self.has_to_submit_first() {
                 self.paused.set_has_more(true);
@@ -272,7 +273,7 @@ impl Hub {
             if let Some(slot) = self.paused.take_first().and_then(|id| self.slots.get_mut(id)) {
                 slot.blocked = false;
                 let id = slot.id;
-                self.resume_reading(id, Executed::Continue, now);
+                self.resume_reading(id, ExecuteOutcome::Continue, now);
             }
             resumed += 1;
         }
@@ -291,8 +292,8 @@ impl Hub {
     }
 
     /// Handles the input of a connection that is no longer blocked.
-    fn resume_reading(&mut self, id: ConnId, executed: Executed, now: Now) {
-        self.buffers.note_released();
+    fn resume_reading(&mut self, id: ConnId, executed: ExecuteOutcome, now: Now) {
+        self.buffers.on_released();
         self.bound_effects(now);
         let Some(key) = self.slots.key(id) else { return };
         // Restart the client's silence timer, since the packets that it sent meanwhile are still unread.
@@ -303,9 +304,9 @@ impl Hub {
         if goes_on && times_out && !slot.peer.keeps_time() {
             self.deadlines.set(&mut self.slots, key, now.mono.plus_millis(GRACE_MILLIS));
         }
-        if executed == Executed::Continue && goes_on && !self.slots[key].awaits_reply {
+        if executed == ExecuteOutcome::Continue && goes_on && !self.slots[key].awaits_reply {
             self.handle_buffered(key, now);
-            self.note_misbehavior(key, now);
+            self.record_misbehavior(key, now);
         }
         let Some(key) = self.slots.key(id) else { return };
         // Release or renew the reservation that a large packet has kept while its command waited.
@@ -322,7 +323,7 @@ impl Hub {
         if std::mem::take(&mut slot.blocked) {
             self.paused.forget(slot.id);
             self.blocked.forget(slot.id);
-            self.buffers.note_released();
+            self.buffers.on_released();
         }
     }
 }

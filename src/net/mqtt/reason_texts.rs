@@ -2,7 +2,7 @@
 //! no room.
 
 use tidegate_model::CloseReason;
-use tidegate_model::api::{Refusal, SubscribeOutcome};
+use tidegate_model::api::{LoginRejection, SubscribeOutcome};
 use tidegate_mqtt::{Property, ReasonCode};
 
 use super::qos_out;
@@ -17,7 +17,7 @@ pub(super) fn found(known: bool) -> ReasonCode {
 }
 
 /// The Reason String for the first rejected filter; `None` if all are granted.
-pub(super) fn about_filters(outcomes: &[SubscribeOutcome]) -> Option<&'static str> {
+pub(super) fn filter_rejection_text(outcomes: &[SubscribeOutcome]) -> Option<&'static str> {
     outcomes.iter().find_map(|outcome| match outcome {
         SubscribeOutcome::Granted(_) => None,
         SubscribeOutcome::FilterInvalid => Some("the filter is not valid"),
@@ -50,30 +50,40 @@ pub(super) fn unsuback_code(existed: &Option<bool>) -> ReasonCode {
 }
 
 /// The reason code and text for a rejected login. They reveal nothing to somebody who guesses credentials.
-pub(super) fn refusal(refusal: Refusal, v5: bool) -> (ReasonCode, &'static str) {
-    match refusal {
-        Refusal::ClientIdInvalid => {
+pub(super) fn rejection(rejection: LoginRejection, v5: bool) -> (ReasonCode, &'static str) {
+    match rejection {
+        LoginRejection::ClientIdInvalid => {
             (ReasonCode::ClientIdentifierNotValid, "the client identifier is not valid")
         }
         // Use Mosquitto's reason codes for a missing client ID.
-        Refusal::ClientIdMissing if v5 => (ReasonCode::UnspecifiedError, "a client identifier is required"),
-        Refusal::ClientIdMissing => (ReasonCode::ClientIdentifierNotValid, ""),
-        Refusal::Version => (ReasonCode::UnsupportedProtocolVersion, "this version of MQTT is not accepted"),
-        Refusal::QuotaExceeded => (ReasonCode::QuotaExceeded, "there is no room for another session"),
-        Refusal::WillInvalid => {
+        LoginRejection::ClientIdMissing if v5 => {
+            (ReasonCode::UnspecifiedError, "a client identifier is required")
+        }
+        LoginRejection::ClientIdMissing => (ReasonCode::ClientIdentifierNotValid, ""),
+        LoginRejection::Version => {
+            (ReasonCode::UnsupportedProtocolVersion, "this version of MQTT is not accepted")
+        }
+        LoginRejection::QuotaExceeded => (ReasonCode::QuotaExceeded, "there is no room for another session"),
+        LoginRejection::WillInvalid => {
             (ReasonCode::TopicNameInvalid, "clients cannot publish to the topic of the will")
         }
-        Refusal::WillTooLarge if v5 => (ReasonCode::PacketTooLarge, "the payload of the will is too large"),
+        LoginRejection::WillTooLarge if v5 => {
+            (ReasonCode::PacketTooLarge, "the payload of the will is too large")
+        }
         // Use "Not authorized" for MQTT 3: the code nearest to "Packet too large" would make the client try again.
-        Refusal::WillTooLarge => (ReasonCode::NotAuthorized, ""),
-        Refusal::NotAuthorized => (ReasonCode::NotAuthorized, "this client may not connect in this way"),
-        Refusal::BadCredentials => {
+        LoginRejection::WillTooLarge => (ReasonCode::NotAuthorized, ""),
+        LoginRejection::NotAuthorized => {
+            (ReasonCode::NotAuthorized, "this client may not connect in this way")
+        }
+        LoginRejection::BadCredentials => {
             (ReasonCode::BadUserNameOrPassword, "the user name, the password or the token is not accepted")
         }
-        Refusal::BadMethod => {
+        LoginRejection::BadMethod => {
             (ReasonCode::BadAuthenticationMethod, "the authentication method is not offered")
         }
-        Refusal::Busy => (ReasonCode::ServerBusy, "too many pending or failed logins: try again later"),
+        LoginRejection::Busy => {
+            (ReasonCode::ServerBusy, "too many pending or failed logins: try again later")
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Describes MQTT protocol violations for the operator.
 
 use tidegate_model::Protocol;
-use tidegate_model::refusals::Cause;
-use tidegate_model::refusals::text::{escaped, grouped, plain};
+use tidegate_model::rejections::RejectionCause;
+use tidegate_model::rejections::text::{escaped, grouped, plain};
 use tidegate_mqtt::connection::Violation;
 use tidegate_mqtt::error::{LimitExceeded, Malformed};
 use tidegate_mqtt::{DecodeError, Version};
@@ -28,17 +28,17 @@ pub(super) fn misbehavior(violation: &Violation, input: &[u8], is_open: bool) ->
             let bytes = grouped((*bytes).into());
             let bytes_max = grouped((*bytes_max).into());
             let detail = format!("a packet of {bytes} bytes{to}, and {key} is {bytes_max}");
-            Misbehavior { cause: Cause::TooLarge, detail }
+            Misbehavior { cause: RejectionCause::TooLarge, detail }
         }
         Violation::ReceiveMaximum => {
             let detail = format!("{violation}: more unacknowledged messages than limits.receive_max allows");
-            Misbehavior { cause: Cause::Protocol, detail }
+            Misbehavior { cause: RejectionCause::Protocol, detail }
         }
         Violation::TopicAlias(1..) => Misbehavior {
-            cause: Cause::Protocol,
+            cause: RejectionCause::Protocol,
             detail: format!("{violation}: it is above limits.topic_aliases_max"),
         },
-        other => Misbehavior { cause: Cause::Protocol, detail: other.to_string() },
+        other => Misbehavior { cause: RejectionCause::Protocol, detail: other.to_string() },
     })
 }
 
@@ -56,7 +56,7 @@ pub(super) fn add_malformed_topic(
     else {
         return;
     };
-    if misbehavior.cause == Cause::Protocol
+    if misbehavior.cause == RejectionCause::Protocol
         && let Some(topic) = malformed_topic::find(input, version)
     {
         misbehavior.detail = format!("{violation}: \"{}\"", escaped(topic, TOPIC_BYTES_MAX));
@@ -87,7 +87,7 @@ mod tests {
     fn a_packet_that_is_too_large_is_named_with_its_size_its_topic_and_the_key() {
         let start = b"\x30\xe4\xc6\x5b\0\x0dzigbee/bridge[{\"a\":1";
         let about = misbehavior(&too_large(), start, true);
-        assert_eq!(about.cause, Cause::TooLarge);
+        assert_eq!(about.cause, RejectionCause::TooLarge);
         let expected =
             "a packet of 1,500,040 bytes for the topic zigbee/bridge, and limits.packet_max is 1,048,576";
         assert_eq!(about.detail, expected);
@@ -99,8 +99,8 @@ mod tests {
     #[test]
     fn another_protocol_before_the_login_is_reported_as_the_wrong_port() {
         let violation = Violation::SecondConnect;
-        assert_eq!(misbehavior(&violation, b"\x16\x03\x01", false).cause, Cause::TlsOnPlain);
-        assert_eq!(misbehavior(&violation, b"\x16\x03\x01", true).cause, Cause::Protocol);
+        assert_eq!(misbehavior(&violation, b"\x16\x03\x01", false).cause, RejectionCause::TlsOnPlain);
+        assert_eq!(misbehavior(&violation, b"\x16\x03\x01", true).cause, RejectionCause::Protocol);
     }
 
     #[test]

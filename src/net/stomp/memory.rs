@@ -11,7 +11,7 @@
 
 use tidegate_model::memory::Charge;
 
-use super::inbound::Refused;
+use super::inbound::FrameRejection;
 use super::{Adapter, PendingCommand};
 
 /// A RECEIPT that needs at most this many bytes of memory is accepted even if the pool is full.
@@ -30,7 +30,7 @@ const DELIVERIES_MIN: usize = 16;
 /// does not count QoS 0, so nothing else bounds the records of a subscriber that falls behind.
 pub(super) const QOS0_RECORDS_MAX: u32 = 1024;
 /// Records of QoS 0 leave half of the pool free, since listeners that never acknowledge keep theirs for good.
-const QOS0_RESERVE_PART: usize = 2;
+const QOS0_RESERVE_DIVISOR: usize = 2;
 
 const NO_ROOM: &str = "limits.subscriptions_memory_max is reached";
 
@@ -51,7 +51,7 @@ impl Adapter {
 
     /// Charges the RECEIPT that the last frame has asked for. If there is no room for it, the frame's
     /// commands are dropped.
-    pub(super) fn charge_receipt(&mut self) -> Result<(), Refused> {
+    pub(super) fn charge_receipt(&mut self) -> Result<(), FrameRejection> {
         let before = self.receipts.bytes();
         self.count_receipts();
         if self.receipts.bytes() <= before + SHORT_RECEIPT_BYTES || self.receipts.pool().has_room(1) {
@@ -59,16 +59,16 @@ impl Adapter {
         }
         self.tables.commands.clear();
         self.opening = None;
-        Err(Refused::new("no room for so long a receipt", NO_ROOM.to_owned()))
+        Err(FrameRejection::new("no room for so long a receipt", NO_ROOM.to_owned()))
     }
 
     /// The charge for a new transaction whose name and `xid` have so many bytes.
-    pub(super) fn charge_transaction(&self, names_bytes: usize) -> Result<Charge, Refused> {
+    pub(super) fn charge_transaction(&self, names_bytes: usize) -> Result<Charge, FrameRejection> {
         let pool = self.receipts.pool();
         let bytes = TRANSACTION_BYTES + names_bytes;
         let is_granted = self.connection.transactions() == 1 && names_bytes <= SHORT_NAMES_BYTES;
         if !is_granted && !pool.has_room(bytes) {
-            return Err(Refused::new("no room for another transaction", NO_ROOM.to_owned()));
+            return Err(FrameRejection::new("no room for another transaction", NO_ROOM.to_owned()));
         }
         let mut charge = pool.charge();
         charge.set(bytes);
@@ -83,7 +83,7 @@ impl Adapter {
         let bytes = count * DELIVERY_BYTES;
         let growth = bytes.saturating_sub(self.tables.unacknowledged.as_ref().map_or(0, Charge::bytes));
 
-        let fits = count <= QOS0_RECORDS_MAX as usize && pool.has_room_above(growth, QOS0_RESERVE_PART);
+        let fits = count <= QOS0_RECORDS_MAX as usize && pool.has_room_above(growth, QOS0_RESERVE_DIVISOR);
         if fits {
             self.tables.unacknowledged.get_or_insert_with(|| pool.charge()).set(bytes);
         }

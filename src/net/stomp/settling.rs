@@ -6,7 +6,7 @@ use super::subscriptions::DeliveryHandle;
 
 /// Deliveries in flight.
 #[derive(Debug)]
-pub(super) struct Settling {
+pub(super) struct SettlementTracker {
     /// The total of bytes written to the socket.
     written: u64,
     /// The `ack:auto` deliveries, each with the value of `written` at which it is settled.
@@ -15,7 +15,7 @@ pub(super) struct Settling {
     shared: BTreeMap<DeliveryHandle, u16>,
 }
 
-impl Settling {
+impl SettlementTracker {
     pub(super) const fn new() -> Self {
         Self { written: 0, unwritten: VecDeque::new(), shared: BTreeMap::new() }
     }
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_message_is_settled_when_its_last_byte_is_written() {
-        let mut settling = Settling::new();
+        let mut settling = SettlementTracker::new();
         settling.sent(handle(1), 0, 10);
         settling.sent(handle(2), 0, 25);
         let mut settled = vec![];
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_message_for_several_subscriptions_waits_for_all_of_them() {
-        let mut settling = Settling::new();
+        let mut settling = SettlementTracker::new();
         settling.sent(handle(1), 2, 0);
         assert!(!settling.acknowledged(handle(1)));
         assert!(settling.acknowledged(handle(1)));

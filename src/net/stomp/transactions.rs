@@ -10,9 +10,9 @@ use tidegate_model::memory::Charge;
 use tidegate_model::{ClientCommand, DeliveryId, Message};
 use tidegate_stomp::connection::{Ack, Event, ReceiptTag, TransactionEnd, TransactionTag};
 
-use super::inbound::Refused;
+use super::inbound::FrameRejection;
 use super::subscriptions::DeliveryHandle;
-use super::tables::Tables;
+use super::tables::AdapterTables;
 use super::{Adapter, CommandKind};
 
 /// Open transactions of one connection. Their number is bounded by the connection's limits.
@@ -59,10 +59,10 @@ impl Transactions {
     }
 }
 
-const UNKNOWN: Refused =
-    Refused { message: "there is no such transaction", detail: String::new(), destination: None };
+const UNKNOWN: FrameRejection =
+    FrameRejection { message: "there is no such transaction", detail: String::new(), destination: None };
 
-const ENDED: Refused = Refused {
+const ENDED: FrameRejection = FrameRejection {
     message: "the durable subscription has ended, and its unacknowledged messages are redelivered",
     detail: String::new(),
     destination: None,
@@ -70,7 +70,7 @@ const ENDED: Refused = Refused {
 
 impl Adapter {
     /// Handles a BEGIN, COMMIT or ABORT frame.
-    pub(super) fn transaction_event(&mut self, event: &Event<'_>) -> Result<(), Refused> {
+    pub(super) fn transaction_event(&mut self, event: &Event<'_>) -> Result<(), FrameRejection> {
         match event {
             Event::Begin { transaction, xid, receipt, headers } => {
                 let name_bytes = headers.get("transaction").map_or(0, |name| name.len());
@@ -98,7 +98,7 @@ impl Adapter {
         transaction: TransactionTag,
         end: TransactionEnd,
         receipt: Option<ReceiptTag>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), FrameRejection> {
         let OpenTransaction { id: transaction, xid, has_branch_acks, shared, .. } =
             *self.tables.transactions.open.remove(&transaction).ok_or(UNKNOWN)?;
         self.count_acknowledged();
@@ -110,16 +110,18 @@ impl Adapter {
             TransactionEnd::Commit => self.command(ClientCommand::Commit { tag, transaction }),
             TransactionEnd::Abort => self.command(ClientCommand::Abort { tag, transaction }),
             TransactionEnd::Prepare if has_branch_acks => {
-                return Err(Refused::because(
+                return Err(FrameRejection::because(
                     "messages of a durable subscription cannot be part of a prepared transaction",
                 ));
             }
             TransactionEnd::Prepare if !shared.is_empty() => {
-                return Err(Refused::because("messages of topics cannot be part of a prepared transaction"));
+                return Err(FrameRejection::because(
+                    "messages of topics cannot be part of a prepared transaction",
+                ));
             }
             TransactionEnd::Prepare => {
-                let xid =
-                    xid.ok_or(Refused::because("a transaction is prepared under the xid of its BEGIN"))?;
+                let xid = xid
+                    .ok_or(FrameRejection::because("a transaction is prepared under the xid of its BEGIN"))?;
                 self.command(ClientCommand::Prepare { tag, transaction, xid });
             }
         }
@@ -143,7 +145,7 @@ impl Adapter {
         transaction: TransactionTag,
         message: Message,
         receipt: Option<ReceiptTag>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), FrameRejection> {
         let transaction = self.tables.transactions.open.get(&transaction).ok_or(UNKNOWN)?.id;
         self.act(transaction, TransactionAction::Publish(message), receipt);
         Ok(())
@@ -160,14 +162,14 @@ impl Adapter {
         transaction: TransactionTag,
         ack: &Ack<'_>,
         requeue: bool,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), FrameRejection> {
         let id = self.tables.transactions.open.get(&transaction).ok_or(UNKNOWN)?.id;
         let handles: Vec<DeliveryHandle> =
             self.connection.settled().iter().map(|tag| DeliveryHandle::from_tag(*tag)).collect();
         let rejected = ack.nack.then_some(requeue);
         for handle in handles {
             let Some(delivery) = handle.id else { continue };
-            let Tables { transactions, settling, branches, .. } = &mut *self.tables;
+            let AdapterTables { transactions, settling, branches, .. } = &mut *self.tables;
             let open = transactions.open.get_mut(&transaction).ok_or(UNKNOWN)?;
             let action = match handle.branch {
                 0 if settling.is_shared(handle) => {

@@ -1,14 +1,14 @@
 //! Describes the mistakes of STOMP clients for the operator.
 
 use tidegate_model::Protocol;
-use tidegate_model::refusals::Cause;
-use tidegate_model::refusals::text::{escaped, grouped, plain};
+use tidegate_model::rejections::RejectionCause;
+use tidegate_model::rejections::text::{escaped, grouped, plain};
 use tidegate_stomp::DecodeError;
-use tidegate_stomp::connection::{ConnectionLimit, Violation};
+use tidegate_stomp::connection::{ExceededLimit, Violation};
 use tidegate_stomp::error::LimitExceeded;
 
 use super::Adapter;
-use super::inbound::Refused;
+use super::inbound::FrameRejection;
 use crate::adapter::Misbehavior;
 use crate::detect::wrong_port;
 
@@ -31,7 +31,7 @@ impl Adapter {
     }
 
     #[cold]
-    pub(super) fn report(&mut self, cause: Cause, detail: String) {
+    pub(super) fn report(&mut self, cause: RejectionCause, detail: String) {
         match &mut self.misbehavior {
             Some(earlier) if earlier.cause == cause => {
                 if earlier.detail.len() + detail.len() < DETAIL_BYTES_MAX {
@@ -53,42 +53,47 @@ impl Adapter {
             Violation::Decode(DecodeError::LimitExceeded(LimitExceeded::BodyBytes { max })) => {
                 let max = grouped((*max).into());
                 self.report(
-                    Cause::TooLarge,
+                    RejectionCause::TooLarge,
                     format!("a frame whose body is larger than limits.packet_max, {max} bytes"),
                 );
             }
-            Violation::LimitExceeded(limit @ ConnectionLimit::Transactions { .. }) => {
-                self.report(Cause::TooLarge, format!("{limit} (limits.transactions_per_client_max)"));
+            Violation::LimitExceeded(limit @ ExceededLimit::Transactions { .. }) => {
+                self.report(
+                    RejectionCause::TooLarge,
+                    format!("{limit} (limits.transactions_per_client_max)"),
+                );
             }
-            Violation::LimitExceeded(limit @ ConnectionLimit::Actions { .. }) => {
-                self.report(Cause::TooLarge, format!("{limit} (limits.transaction_actions_max)"));
+            Violation::LimitExceeded(limit @ ExceededLimit::Actions { .. }) => {
+                self.report(RejectionCause::TooLarge, format!("{limit} (limits.transaction_actions_max)"));
             }
             Violation::Timeout if is_open => {
-                self.report(Cause::Silent, "longer than its heart-beat allows".to_owned());
+                self.report(RejectionCause::Silent, "longer than its heart-beat allows".to_owned());
             }
-            Violation::Timeout => self.report(Cause::NoLogin, "the time of limits.login_timeout".to_owned()),
-            other => self.report(Cause::Protocol, other.to_string()),
+            Violation::Timeout => {
+                self.report(RejectionCause::NoLogin, "the time of limits.login_timeout".to_owned())
+            }
+            other => self.report(RejectionCause::Protocol, other.to_string()),
         }
     }
 
     /// Records that a frame is rejected with an ERROR, which ends the connection.
     #[cold]
-    pub(super) fn report_frame(&mut self, refused: &Refused) {
-        let what = if refused.detail.is_empty() { refused.message } else { &refused.detail };
-        let about = match &refused.destination {
+    pub(super) fn report_frame(&mut self, rejection: &FrameRejection) {
+        let what = if rejection.detail.is_empty() { rejection.message } else { &rejection.detail };
+        let about = match &rejection.destination {
             Some(destination) => {
                 format!("{}: {what}", escaped(destination.as_bytes(), DESTINATION_BYTES_MAX))
             }
             None => what.to_owned(),
         };
-        self.report(Cause::StompError, about);
+        self.report(RejectionCause::StompError, about);
     }
 
     /// Records a destination that uses another broker's wildcards. They are literal characters here, which
     /// the client may not intend.
     pub(super) fn check_pattern(&mut self, destination: &str) {
         if is_foreign_pattern(destination) {
-            self.report(Cause::ForeignWildcard, plain(destination, DESTINATION_BYTES_MAX).into());
+            self.report(RejectionCause::ForeignWildcard, plain(destination, DESTINATION_BYTES_MAX).into());
         }
     }
 }

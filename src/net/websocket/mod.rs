@@ -6,5 +6,5 @@ mod outbound;
 #[cfg(test)]
 mod tests;
 
-pub use handshake::{Refused, Upgrade, protocol_inside, upgrade};
+pub use handshake::{Upgrade, UpgradeRejection, protocol_inside, upgrade};
 pub use outbound::{ENCODE_BYTES_MAX, Framer};

@@ -1,7 +1,7 @@
 //! Frames as a client sends them, cut in every way.
 
 use tidegate_model::Protocol;
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 
 use super::handshake::HEAD_BYTES_MAX;
 use super::*;
@@ -161,14 +161,14 @@ fn other_requests_are_refused_with_a_status_that_says_why() {
         (b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0".to_vec(), "400"),
         (vec![b'a'; HEAD_BYTES_MAX], "431"),
     ] {
-        let answer = String::from_utf8(upgrade(&head, None).unwrap_err().answer).unwrap();
+        let answer = String::from_utf8(upgrade(&head, None).unwrap_err().response).unwrap();
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
     }
     let elsewhere = upgrade(&request(&format!("{ASKS}{mqtt}")), Some("/other")).unwrap_err();
-    assert!(elsewhere.answer.starts_with(b"HTTP/1.1 404 "));
+    assert!(elsewhere.response.starts_with(b"HTTP/1.1 404 "));
     assert_eq!(
         (elsewhere.cause, &*elsewhere.detail),
-        (Cause::WebSocketPath, "/mqtt, and the listener serves /other")
+        (RejectionCause::WebSocketPath, "/mqtt, and the listener serves /other")
     );
 }
 

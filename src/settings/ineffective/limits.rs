@@ -1,17 +1,17 @@
 //! Limits that do not reach a queue, because only its first matching rule or definition applies, or because
 //! a `[[bridge_queue]]` overrides them.
 
-use tidegate_model::limits::{BridgeQueue, LimitKey, LimitSource, QueueRule, ResolvedLimits};
-use tidegate_model::link::LINK_PREFIX;
+use tidegate_model::bridge::BRIDGE_PREFIX;
+use tidegate_model::limits::{BridgeQueueName, LimitKey, LimitSource, QueueRule, ResolvedLimits};
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{BrokerConfig, Priority, QueueDef, text};
 
-use super::{Finding, LIMIT_CAUTION, Review, WARNINGS_MAX, names};
+use super::{ConfigReview, Finding, LIMIT_CAUTION, WARNINGS_MAX, names};
 use crate::in_effect::value_in_words;
 
 /// A queue that a configured bridge uses.
 struct UsedQueue<'a> {
-    queue: BridgeQueue<'a>,
+    queue: BridgeQueueName<'a>,
     resolved: ResolvedLimits,
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn covering_rule(limits: &BrokerConfig, index: usize) -> Option<usize
 }
 
 /// What is wrong with each `[[queue_rule]]`: it is covered, fits no queue, or loses some keys.
-pub(super) fn of_rules(review: Review<'_>) -> impl Iterator<Item = Finding> {
+pub(super) fn of_rules(review: ConfigReview<'_>) -> impl Iterator<Item = Finding> {
     let limits = &review.settings.limits;
     let mut all_names = Vec::new();
     let mut used_names = Vec::new();
@@ -34,11 +34,11 @@ pub(super) fn of_rules(review: Review<'_>) -> impl Iterator<Item = Finding> {
         all_names.extend(Priority::ALL.map(|priority| priority.queue_of(&own)));
         used_names.extend(link.priorities().into_iter().map(|priority| priority.queue_of(&own)));
     }
-    let all: Vec<_> = all_names.iter().filter_map(|name| BridgeQueue::parse(name)).collect();
+    let all: Vec<_> = all_names.iter().filter_map(|name| BridgeQueueName::parse(name)).collect();
     let used: Vec<_> = used_names
         .iter()
         .filter_map(|name| {
-            Some(UsedQueue { queue: BridgeQueue::parse(name)?, resolved: limits.limits_of(name) })
+            Some(UsedQueue { queue: BridgeQueueName::parse(name)?, resolved: limits.limits_of(name) })
         })
         .collect();
 
@@ -58,10 +58,10 @@ pub(super) fn of_rules(review: Review<'_>) -> impl Iterator<Item = Finding> {
     found.into_iter()
 }
 
-fn covered(review: Review<'_>, index: usize) -> Option<Finding> {
+fn covered(review: ConfigReview<'_>, index: usize) -> Option<Finding> {
     let limits = &review.settings.limits;
     let cover = covering_rule(limits, index)?;
-    let of_bridge = limits.queue_rules[index].client_pattern.strip_prefix(LINK_PREFIX);
+    let of_bridge = limits.queue_rules[index].client_pattern.strip_prefix(BRIDGE_PREFIX);
     let table = of_bridge.and_then(|name| names::equivalent_table(name, &review.settings.bridges));
 
     // Advise copying keys before a reorder: the rule would take omitted limits from `[queue]`, and may drop a
@@ -86,10 +86,10 @@ fn covered(review: Review<'_>, index: usize) -> Option<Finding> {
 
 /// The keys of a rule for bridges that miss a queue in use. An earlier rule with its own value for the key, or
 /// without any key, is a deliberate exception, unless only the later rule names the queue's priority.
-fn lost_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Finding> {
+fn lost_keys(review: ConfigReview<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Finding> {
     let limits = &review.settings.limits;
     let rule = &limits.queue_rules[index];
-    if !rule.client_pattern.starts_with(LINK_PREFIX) {
+    if !rule.client_pattern.starts_with(BRIDGE_PREFIX) {
         return Vec::new();
     }
     let path = |at: usize, key: LimitKey| format!("queue_rule[{at}].{}", key.name());
@@ -109,7 +109,7 @@ fn lost_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Fi
         let what = format!(
             "does not reach the queue {}, because only the earlier rule for {} applies to it: {}. Set the value \
              that you want in a [[bridge_queue]] with bridge = \"{}\" and priority = \"{}\". {LIMIT_CAUTION}",
-            queue.priority.queue_of(&queue.link[LINK_PREFIX.len()..]),
+            queue.priority.queue_of(&queue.link[BRIDGE_PREFIX.len()..]),
             rule_with_place(review, winner),
             value_in_words(key, &resolved.limits, limits),
             queue.bridge(),
@@ -123,11 +123,11 @@ fn lost_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Fi
 
 /// The keys of a rule for bridges that tables override for each of its queues in use. A table with the rule's own
 /// value does no harm.
-fn overridden_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Finding> {
+fn overridden_keys(review: ConfigReview<'_>, index: usize, used: &[UsedQueue<'_>]) -> Vec<Finding> {
     let limits = &review.settings.limits;
     let rule = &limits.queue_rules[index];
     // Check only rules for bridges: any other pattern also applies to clients.
-    if !rule.client_pattern.starts_with(LINK_PREFIX) {
+    if !rule.client_pattern.starts_with(BRIDGE_PREFIX) {
         return Vec::new();
     }
     let path = |key: LimitKey| format!("queue_rule[{index}].{}", key.name());
@@ -152,7 +152,7 @@ fn overridden_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> 
             "has no effect, because a [[bridge_queue]] ({}) overrides it for the queue {}: {}. To keep this value, \
              {remedy}; otherwise remove this key. {LIMIT_CAUTION}",
             review.origins.of(&format!("bridge_queue[{at}].{}", key.name())),
-            queue.priority.queue_of(&queue.link[LINK_PREFIX.len()..]),
+            queue.priority.queue_of(&queue.link[BRIDGE_PREFIX.len()..]),
             value_in_words(key, &resolved.limits, limits),
         );
         Some(Finding { key: path(key), what })
@@ -160,14 +160,14 @@ fn overridden_keys(review: Review<'_>, index: usize, used: &[UsedQueue<'_>]) -> 
     LimitKey::ALL.into_iter().filter(|key| review.origins.is_set(&path(*key))).filter_map(finding).collect()
 }
 
-fn rule_with_place(review: Review<'_>, index: usize) -> String {
+fn rule_with_place(review: ConfigReview<'_>, index: usize) -> String {
     let pattern = text::topic(&review.settings.limits.queue_rules[index].client_pattern);
     format!("\"{pattern}\" ({})", review.origins.of(&format!("queue_rule[{index}]")))
 }
 
 /// Each `[[queue_def]]` that sets other values than the earlier pattern that covers it. It still creates its
 /// queue and binds its filters, so one that does no more is sound.
-pub(super) fn of_definitions(review: Review<'_>) -> impl Iterator<Item = Finding> {
+pub(super) fn of_definitions(review: ConfigReview<'_>) -> impl Iterator<Item = Finding> {
     let limits = &review.settings.limits;
     // Skip the definitions before the first pattern: names are distinct, so only a pattern can cover another.
     let behind_pattern = limits.queue_defs.iter().enumerate().skip_while(|(_, def)| !def.name.contains('*'));

@@ -1,24 +1,24 @@
 //! Names and patterns that do not reach the queue that their author has in mind.
 
 use tidegate_bridge::config::LinkConfig;
+use tidegate_model::bridge::BRIDGE_PREFIX;
+use tidegate_model::bridge::queue_names::BridgeQueueSelector;
 use tidegate_model::glob::pattern_matches;
-use tidegate_model::limits::{BridgeQueue, LimitKey};
-use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::queue_names::BridgeQueues;
+use tidegate_model::limits::{BridgeQueueName, LimitKey};
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{Priority, QueueDef, text};
 
-use super::{Finding, LIMIT_CAUTION, Review};
+use super::{ConfigReview, Finding, LIMIT_CAUTION};
 use crate::nearest;
 
 const STILL_GOVERNS: &str = "It still governs the stored messages of a removed bridge, so keep it until \
                              `tidegate queue list` shows none";
 /// What other places put before the name of a queue.
-const QUEUE_PREFIXES: [&str; 3] = [QUEUE_PREFIX, "/queue/", LINK_PREFIX];
+const QUEUE_PREFIXES: [&str; 3] = [QUEUE_PREFIX, "/queue/", BRIDGE_PREFIX];
 
 /// Whether the `client` of a rule is meant for a bridge or a named queue.
 pub(crate) fn names_no_client(pattern: &str, links: &[LinkConfig]) -> bool {
-    pattern.starts_with(LINK_PREFIX)
+    pattern.starts_with(BRIDGE_PREFIX)
         || pattern.starts_with(QUEUE_PREFIX)
         || bare_bridge(pattern, links).is_some()
 }
@@ -29,7 +29,11 @@ pub(crate) fn is_misnamed_definition(def: &QueueDef) -> bool {
 }
 
 /// Checks the `client` of the `[[queue_rule]]` at `index`. `queues` has every priority of every bridge.
-pub(super) fn of_rule(review: Review<'_>, index: usize, queues: &[BridgeQueue<'_>]) -> Option<Finding> {
+pub(super) fn of_rule(
+    review: ConfigReview<'_>,
+    index: usize,
+    queues: &[BridgeQueueName<'_>],
+) -> Option<Finding> {
     let links = &review.settings.bridges;
     let rule = &review.settings.limits.queue_rules[index];
     let pattern = &*rule.client_pattern;
@@ -40,7 +44,7 @@ pub(super) fn of_rule(review: Review<'_>, index: usize, queues: &[BridgeQueue<'_
              move its keys into a [[queue_def]] with name = \"{}\"",
             text::topic(name)
         )
-    } else if let Some(name) = pattern.strip_prefix(LINK_PREFIX) {
+    } else if let Some(name) = pattern.strip_prefix(BRIDGE_PREFIX) {
         if queues.iter().any(|queue| rule.matches(queue)) {
             return None;
         }
@@ -58,7 +62,7 @@ pub(super) fn of_rule(review: Review<'_>, index: usize, queues: &[BridgeQueue<'_
 
 /// The bridge that `pattern` names as commands do, without `$bridge/`.
 fn bare_bridge<'a>(pattern: &str, links: &'a [LinkConfig]) -> Option<&'a str> {
-    let name = BridgeQueues::parse(pattern)?.link;
+    let name = BridgeQueueSelector::parse(pattern)?.link;
     let is_named =
         |link: &&LinkConfig| link.name.starts_with(name) && (link.name == name || link.bridge() == name);
     links.iter().find(is_named).map(LinkConfig::bridge)
@@ -77,7 +81,7 @@ fn unmatched_bridge(name: &str, links: &[LinkConfig]) -> String {
         );
     }
     format!(
-        "\"{LINK_PREFIX}{}\" matches no queue of a configured bridge, so those have the limits of the other rules \
+        "\"{BRIDGE_PREFIX}{}\" matches no queue of a configured bridge, so those have the limits of the other rules \
          or [queue]. {STILL_GOVERNS}. To limit a configured bridge, write {table}",
         text::topic(name)
     )
@@ -124,7 +128,7 @@ fn nearest_bridge<'a>(name: &str, links: &'a [LinkConfig]) -> Option<&'a str> {
 }
 
 /// Each `[[bridge_queue]]` for a bridge that is not configured.
-pub(super) fn of_tables(review: Review<'_>) -> impl Iterator<Item = Finding> {
+pub(super) fn of_tables(review: ConfigReview<'_>) -> impl Iterator<Item = Finding> {
     let links = &review.settings.bridges;
     review.settings.limits.bridge_queues.iter().enumerate().filter_map(move |(index, table)| {
         let name = table.bridge.as_deref().filter(|name| links.iter().all(|link| link.bridge() != *name))?;
@@ -142,7 +146,7 @@ pub(super) fn of_tables(review: Review<'_>) -> impl Iterator<Item = Finding> {
 }
 
 /// Each `[[queue_def]]` that is meant for another queue than the one that it names.
-pub(super) fn of_definitions(review: Review<'_>) -> impl Iterator<Item = Finding> {
+pub(super) fn of_definitions(review: ConfigReview<'_>) -> impl Iterator<Item = Finding> {
     review.settings.limits.queue_defs.iter().enumerate().filter_map(move |(index, def)| {
         let path = |key: &str| format!("queue_def[{index}].{key}");
         if def.is_for_subscription() {
@@ -158,7 +162,7 @@ pub(super) fn of_definitions(review: Review<'_>) -> impl Iterator<Item = Finding
         let prefix = QUEUE_PREFIXES.into_iter().find(|prefix| def.name.starts_with(prefix))?;
         let meant = text::topic(&def.name[prefix.len()..]);
         let remedy = match prefix {
-            LINK_PREFIX => format!("set a bridge's limits in {}", table_for(&meant, &review.settings.bridges)),
+            BRIDGE_PREFIX => format!("set a bridge's limits in {}", table_for(&meant, &review.settings.bridges)),
             _ => format!("write name = \"{meant}\""),
         };
         let what = format!(

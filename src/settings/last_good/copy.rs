@@ -16,7 +16,7 @@ use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use tidegate_files::{edit, text};
 
-use super::{AccessTexts, FileText, Texts};
+use super::{AccessTexts, ConfigTexts, FileText};
 use crate::ACCESS_FILE_BYTES_MAX;
 
 /// The name of the copy.
@@ -48,7 +48,7 @@ pub enum CopyError {
 }
 
 /// The copy at `path`. `None`: there is none, it is damaged, or another user could have written it.
-pub fn read(path: &Path) -> Option<Texts> {
+pub fn read(path: &Path) -> Option<ConfigTexts> {
     parse(&read_private(path)?)
 }
 
@@ -67,7 +67,7 @@ pub fn read_private(path: &Path) -> Option<String> {
 ///
 /// # Errors
 /// See [`CopyError`].
-pub fn keep(texts: &Texts, path: &Path) -> Result<(), CopyError> {
+pub fn keep(texts: &ConfigTexts, path: &Path) -> Result<(), CopyError> {
     if texts.is_mosquitto_conf || (texts.config.is_empty() && *texts.access == AccessTexts::default()) {
         return delete(path).map_err(CopyError::NotDeleted);
     }
@@ -88,7 +88,7 @@ pub fn delete(path: &Path) -> io::Result<()> {
     File::open(edit::folder_of(path))?.sync_all()
 }
 
-fn write(texts: &Texts, path: &Path) -> io::Result<()> {
+fn write(texts: &ConfigTexts, path: &Path) -> io::Result<()> {
     let AccessTexts { passwords, web_ui_passwords, acl } = (*texts.access).clone();
     let content = Content { config: texts.config.clone(), passwords, web_ui_passwords, acl };
     let text = HEAD.to_owned() + &toml_edit::ser::to_string_pretty(&content).map_err(io::Error::other)?;
@@ -105,10 +105,10 @@ fn write(texts: &Texts, path: &Path) -> io::Result<()> {
     })
 }
 
-fn parse(text: &str) -> Option<Texts> {
+fn parse(text: &str) -> Option<ConfigTexts> {
     let Content { config, passwords, web_ui_passwords, acl } = toml_edit::de::from_str(text).ok()?;
     let access = Arc::new(AccessTexts { passwords, web_ui_passwords, acl });
-    Some(Texts { config, access, ..Texts::default() })
+    Some(ConfigTexts { config, access, ..ConfigTexts::default() })
 }
 
 /// Opens a regular file. Another user may have put a link or a pipe in its place.

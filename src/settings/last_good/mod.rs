@@ -14,15 +14,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tidegate_access::TokenKeys;
-use tidegate_access::policy::Access;
+use tidegate_access::policy::AccessConfig;
 pub use tidegate_access::texts::{AccessTexts, FileText};
 
-use crate::access::Reading;
-use crate::{Loaded, Settings, SettingsError};
+use crate::access::AccessReadOptions;
+use crate::{LoadedConfig, Settings, SettingsError};
 
 /// The texts of a gateway's files. Given to a load, each part that is not empty stands in for its files.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Texts {
+pub struct ConfigTexts {
     /// The main file first, and then those that it includes and those of `conf.d`.
     pub config: Vec<FileText>,
     /// Whether the main file is a mosquitto.conf.
@@ -48,15 +48,15 @@ pub enum AccessFile {
 
 /// The newest files that are accepted together.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct AcceptedConfig {
     /// The configuration.
-    pub loaded: Loaded,
+    pub loaded: LoadedConfig,
     /// Its users and ACL.
-    pub access: Access,
+    pub access: AccessConfig,
     /// The last good texts, once these files are in force.
-    pub texts: Texts,
+    pub texts: ConfigTexts,
     /// The first mistake in the files on disk.
-    pub refusal: Option<SettingsError>,
+    pub rejection: Option<SettingsError>,
     /// The files that stay as they were, beside the configuration. `None`: all files are those on disk.
     pub kept: Option<Vec<AccessFile>>,
     /// The invalid lines of the password files, whose users cannot log in.
@@ -64,14 +64,14 @@ pub struct Accepted {
 }
 
 /// How a start or a reload gets and judges its files.
-pub struct Loader<'a> {
+pub struct LastGoodLoader<'a> {
     /// Loads the configuration, with the given texts in place of their files.
-    pub load: &'a dyn Fn(&Texts) -> Result<Loaded, SettingsError>,
+    pub load: &'a dyn Fn(&ConfigTexts) -> Result<LoadedConfig, SettingsError>,
     /// The caller's own objections. It may fit the access settings to a gateway that runs.
-    pub check: &'a dyn Fn(&Loaded, &mut Access) -> Result<(), SettingsError>,
+    pub check: &'a dyn Fn(&LoadedConfig, &mut AccessConfig) -> Result<(), SettingsError>,
 }
 
-impl Loader<'_> {
+impl LastGoodLoader<'_> {
     /// Accepts the configuration `on_disk` with its files, or else the `last_good` texts in place of as few
     /// files as possible.
     ///
@@ -79,18 +79,18 @@ impl Loader<'_> {
     /// The first mistake in the files on disk, if the last good texts do not help.
     pub fn accept(
         &self,
-        on_disk: Result<Loaded, SettingsError>,
-        last_good: &Texts,
-    ) -> Result<Accepted, SettingsError> {
-        let nothing = Texts::default();
-        let reading = Reading { before: &last_good.access, ..Reading::new(&nothing) };
-        let refusal = match on_disk.and_then(|loaded| self.read(loaded, reading)) {
+        on_disk: Result<LoadedConfig, SettingsError>,
+        last_good: &ConfigTexts,
+    ) -> Result<AcceptedConfig, SettingsError> {
+        let nothing = ConfigTexts::default();
+        let reading = AccessReadOptions { before: &last_good.access, ..AccessReadOptions::new(&nothing) };
+        let rejection = match on_disk.and_then(|loaded| self.read(loaded, reading)) {
             Ok(accepted) => return Ok(accepted),
-            Err(refusal) => refusal,
+            Err(rejection) => rejection,
         };
         match self.fall_back(last_good, &[]) {
-            Ok(accepted) => Ok(Accepted { refusal: Some(refusal), ..accepted }),
-            Err(_) => Err(refusal),
+            Ok(accepted) => Ok(AcceptedConfig { rejection: Some(rejection), ..accepted }),
+            Err(_) => Err(rejection),
         }
     }
 
@@ -98,7 +98,7 @@ impl Loader<'_> {
     ///
     /// # Errors
     /// If the texts in force do not load any more.
-    pub fn accept_users(&self, in_force: &Texts) -> Result<Accepted, SettingsError> {
+    pub fn accept_users(&self, in_force: &ConfigTexts) -> Result<AcceptedConfig, SettingsError> {
         self.fall_back(in_force, &[AccessFile::Acl, AccessFile::TokenKey])
     }
 
@@ -109,58 +109,69 @@ impl Loader<'_> {
     /// As [`accept`](Self::accept).
     pub fn accept_at_start(
         &self,
-        on_disk: Result<Loaded, SettingsError>,
-        copy: Option<&Texts>,
-    ) -> Result<Accepted, SettingsError> {
+        on_disk: Result<LoadedConfig, SettingsError>,
+        copy: Option<&ConfigTexts>,
+    ) -> Result<AcceptedConfig, SettingsError> {
         if let Some(copy) = copy {
             return self.accept(on_disk, copy);
         }
 
         let loaded = on_disk?;
-        let nothing = Texts::default();
-        let reading = Reading { skips_invalid_users: true, ..Reading::new(&nothing) };
+        let nothing = ConfigTexts::default();
+        let reading = AccessReadOptions { skips_invalid_users: true, ..AccessReadOptions::new(&nothing) };
         match self.read(loaded.clone(), reading) {
-            Err(refusal) if loaded.settings.store_path.exists() => {
-                let accepted = self.read(loaded, Reading { judges_acl_order: false, ..reading })?;
-                Ok(Accepted { refusal: Some(refusal), ..accepted })
+            Err(rejection) if loaded.settings.store_path.exists() => {
+                let accepted = self.read(loaded, AccessReadOptions { judges_acl_order: false, ..reading })?;
+                Ok(AcceptedConfig { rejection: Some(rejection), ..accepted })
             }
             read => read,
         }
     }
 
     /// Keeps the `last_good` configuration, the files that are to stay `anyway`, and those that are refused.
-    fn fall_back(&self, last_good: &Texts, anyway: &[AccessFile]) -> Result<Accepted, SettingsError> {
-        let attempt = |refused: Vec<AccessFile>| {
-            let kept = [anyway, &refused].concat();
+    fn fall_back(
+        &self,
+        last_good: &ConfigTexts,
+        anyway: &[AccessFile],
+    ) -> Result<AcceptedConfig, SettingsError> {
+        let attempt = |rejected: Vec<AccessFile>| {
+            let kept = [anyway, &rejected].concat();
             let stand_ins = last_good.only(&kept);
-            let reading = Reading { before: &last_good.access, ..Reading::new(&stand_ins) };
+            let reading =
+                AccessReadOptions { before: &last_good.access, ..AccessReadOptions::new(&stand_ins) };
             let accepted = self.read((self.load)(&stand_ins)?, reading)?;
-            Ok(Accepted { kept: Some(kept), ..accepted })
+            Ok(AcceptedConfig { kept: Some(kept), ..accepted })
         };
 
         let mut suspects = last_good.files();
         suspects.retain(|file| !anyway.contains(file));
-        attempt(Vec::new()).or_else(|refusal: SettingsError| {
-            let accepted = subsets(&suspects).find_map(|refused| attempt(refused).ok());
-            accepted.map(|accepted| Accepted { refusal: Some(refusal.clone()), ..accepted }).ok_or(refusal)
+        attempt(Vec::new()).or_else(|rejection: SettingsError| {
+            let accepted = subsets(&suspects).find_map(|rejected| attempt(rejected).ok());
+            accepted
+                .map(|accepted| AcceptedConfig { rejection: Some(rejection.clone()), ..accepted })
+                .ok_or(rejection)
         })
     }
 
-    fn read(&self, mut loaded: Loaded, reading: Reading<'_>) -> Result<Accepted, SettingsError> {
+    fn read(
+        &self,
+        mut loaded: LoadedConfig,
+        reading: AccessReadOptions<'_>,
+    ) -> Result<AcceptedConfig, SettingsError> {
         let (mut access, invalid_users) = loaded.settings.read_access_with(reading)?;
         (self.check)(&loaded, &mut access)?;
 
-        let texts = Texts {
+        let texts = ConfigTexts {
             config: std::mem::take(&mut loaded.texts),
             is_mosquitto_conf: loaded.mosquitto_conf.is_some(),
             access: Arc::clone(&access.texts),
             token_keys: access.policy.tokens.clone(),
         };
-        Ok(Accepted { loaded, access, texts, refusal: None, kept: None, invalid_users })
+        Ok(AcceptedConfig { loaded, access, texts, rejection: None, kept: None, invalid_users })
     }
 }
 
-impl Accepted {
+impl AcceptedConfig {
     /// Whether `file` is the one on disk.
     pub fn applies(&self, file: AccessFile) -> bool {
         self.texts.files().contains(&file) && self.kept.as_ref().is_none_or(|kept| !kept.contains(&file))
@@ -173,15 +184,17 @@ impl Settings {
     ///
     /// # Errors
     /// As [`read_access`](Self::read_access).
-    pub fn read_access_after(&self, last_good: &Texts) -> Result<Access, SettingsError> {
-        let nothing = Texts::default();
-        let (access, _) =
-            self.read_access_with(Reading { before: &last_good.access, ..Reading::new(&nothing) })?;
+    pub fn read_access_after(&self, last_good: &ConfigTexts) -> Result<AccessConfig, SettingsError> {
+        let nothing = ConfigTexts::default();
+        let (access, _) = self.read_access_with(AccessReadOptions {
+            before: &last_good.access,
+            ..AccessReadOptions::new(&nothing)
+        })?;
         Ok(access)
     }
 }
 
-impl Texts {
+impl ConfigTexts {
     /// Whether these are the texts of the configuration `file`. `None` is a gateway without one.
     pub fn are_of(&self, file: Option<&Path>) -> bool {
         self.config.first().map(|main| main.path.clone()) == file.map(absolute)

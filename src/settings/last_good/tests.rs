@@ -3,10 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use tidegate_access::password::{SALT_BYTES, Stored};
+use tidegate_access::password::{PasswordHash, SALT_BYTES};
 
 use super::*;
-use crate::{Environment, Overrides, load};
+use crate::{Environment, FlagOverrides, load};
 
 const CONFIG: &str = "[store]\ndata_dir = 'data'\n[access]\npassword_file = 'passwords'\nacl_file = 'acl'\n";
 const TYPO: &str = "[limits]\nconections_max = 50\n";
@@ -36,29 +36,29 @@ impl Site {
         fs::write(self.path(name), text).unwrap();
     }
 
-    fn load(&self, stand_ins: &Texts) -> Result<Loaded, SettingsError> {
+    fn load(&self, stand_ins: &ConfigTexts) -> Result<LoadedConfig, SettingsError> {
         let environment = Environment { stand_ins: stand_ins.clone(), ..Environment::default() };
-        load(Some(&self.path("t.toml")), &environment, &Overrides::default())
+        load(Some(&self.path("t.toml")), &environment, &FlagOverrides::default())
     }
 
-    fn start(&self, copy: Option<&Texts>) -> Result<Accepted, SettingsError> {
-        let loader = Loader { load: &|stand_ins| self.load(stand_ins), check: &|_, _| Ok(()) };
-        loader.accept_at_start(self.load(&Texts::default()), copy)
+    fn start(&self, copy: Option<&ConfigTexts>) -> Result<AcceptedConfig, SettingsError> {
+        let loader = LastGoodLoader { load: &|stand_ins| self.load(stand_ins), check: &|_, _| Ok(()) };
+        loader.accept_at_start(self.load(&ConfigTexts::default()), copy)
     }
 
-    fn texts(&self) -> Texts {
+    fn texts(&self) -> ConfigTexts {
         self.start(None).unwrap().texts
     }
 }
 
 fn users(names: &[&str]) -> String {
     static HASH: std::sync::LazyLock<String> =
-        std::sync::LazyLock::new(|| Stored::create(b"x", &[1; SALT_BYTES]));
+        std::sync::LazyLock::new(|| PasswordHash::create(b"x", &[1; SALT_BYTES]));
     names.iter().map(|name| format!("{name}:{}\n", *HASH)).collect()
 }
 
 /// `limits.receive_max`, the number of users, and the number of rules.
-fn figures(accepted: &Accepted) -> [usize; 3] {
+fn figures(accepted: &AcceptedConfig) -> [usize; 3] {
     let access = &accepted.access;
     let receive_max = accepted.loaded.settings.limits.receive_max as usize;
     [receive_max, access.policy.users.as_ref().unwrap().len(), access.rules.rules.as_ref().unwrap().len()]
@@ -92,7 +92,7 @@ fn a_refused_file_stays_as_it_was_and_the_configuration_waits_for_the_others() {
 
         let accepted = site.start(Some(&last_good)).unwrap();
         assert_eq!(figures(&accepted), expected, "{mistakes:?}");
-        assert_eq!(accepted.refusal.is_some(), !mistakes.is_empty(), "{mistakes:?}");
+        assert_eq!(accepted.rejection.is_some(), !mistakes.is_empty(), "{mistakes:?}");
         assert_eq!(figures(&site.start(Some(&accepted.texts)).unwrap()), expected, "again: {mistakes:?}");
     }
 }
@@ -141,9 +141,9 @@ fn a_change_of_users_applies_no_other_file() {
     site.write("passwords", &users(&["ann"]));
     site.write("acl", "# nobody");
 
-    let loader = Loader { load: &|stand_ins| site.load(stand_ins), check: &|_, _| Ok(()) };
+    let loader = LastGoodLoader { load: &|stand_ins| site.load(stand_ins), check: &|_, _| Ok(()) };
     let accepted = loader.accept_users(&in_force).unwrap();
-    assert_eq!((figures(&accepted), accepted.refusal), ([7, 1, 1], None));
+    assert_eq!((figures(&accepted), accepted.rejection), ([7, 1, 1], None));
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn the_acl_on_disk_stands_in_for_a_missing_copy_only_where_a_gateway_has_run() {
     let first = site.start(None).unwrap();
     let second = site.start(Some(&first.texts)).unwrap();
     for accepted in [first, second] {
-        assert_eq!((figures(&accepted), accepted.refusal.is_some()), ([7, 2, 2], true));
+        assert_eq!((figures(&accepted), accepted.rejection.is_some()), ([7, 2, 2], true));
     }
 
     site.write("acl", "alow read #");
@@ -168,7 +168,7 @@ fn an_invalid_line_that_a_first_start_has_skipped_blocks_no_later_acl() {
     let site = Site::new();
     site.write("passwords", &(users(&["ann"]) + "bob:plain\n"));
     let first = site.start(None).unwrap();
-    assert_eq!((first.invalid_users.len(), &first.refusal), (1, &None));
+    assert_eq!((first.invalid_users.len(), &first.rejection), (1, &None));
 
     site.write("acl", &format!("deny everything user ann\n{DEVICES}"));
     assert_eq!(figures(&site.start(Some(&first.texts)).unwrap()), [7, 1, 2]);
@@ -182,7 +182,7 @@ fn the_copy_is_read_back_whole_and_written_only_if_it_differs() {
     site.write("acl", "# '''\"\"\" \\ \u{7f}\u{1b} ü\r\n\nallow read # user \"a b\"");
     let path = site.path("data/last-good");
     let inode_after =
-        |texts: &Texts| copy::keep(texts, &path).map(|()| path.metadata().unwrap().ino()).unwrap();
+        |texts: &ConfigTexts| copy::keep(texts, &path).map(|()| path.metadata().unwrap().ino()).unwrap();
 
     let first = inode_after(&site.texts());
     assert_eq!(copy::read(&path), Some(site.texts()));
@@ -211,9 +211,9 @@ fn a_copy_that_cannot_follow_the_texts_in_force_is_deleted() {
     let site = Site::new();
     let path = site.path("data/last-good");
     let not_in_toml = file_text(Path::new(std::ffi::OsStr::from_bytes(b"/\xff")), "#");
-    let unwritable = Texts { config: vec![not_in_toml], ..site.texts() };
-    let of_mosquitto = Texts { is_mosquitto_conf: true, ..site.texts() };
-    for (texts, is_ok) in [(unwritable, false), (of_mosquitto, true), (Texts::default(), true)] {
+    let unwritable = ConfigTexts { config: vec![not_in_toml], ..site.texts() };
+    let of_mosquitto = ConfigTexts { is_mosquitto_conf: true, ..site.texts() };
+    for (texts, is_ok) in [(unwritable, false), (of_mosquitto, true), (ConfigTexts::default(), true)] {
         copy::keep(&site.texts(), &path).unwrap();
         assert_eq!((copy::keep(&texts, &path).is_ok(), path.exists()), (is_ok, false));
     }

@@ -9,14 +9,14 @@ use crate::choice::Word;
 
 /// `access.default`: what applies if no ACL rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RawDefault {
+pub enum RawAclDefault {
     Deny,
     Allow,
 }
 
 /// `access.sessions`: who may take over a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RawSessions {
+pub enum RawSessionTakeover {
     OfUser,
     OfAnyone,
 }
@@ -33,8 +33,8 @@ keys! {
     pub struct RawAccess {
         pub password_file: Option<PathBuf>,
         pub acl_file: Option<PathBuf>,
-        pub default: Word<RawDefault> = Word(RawDefault::Deny),
-        pub sessions: Word<RawSessions> = Word(RawSessions::OfUser),
+        pub default: Word<RawAclDefault> = Word(RawAclDefault::Deny),
+        pub sessions: Word<RawSessionTakeover> = Word(RawSessionTakeover::OfUser),
         pub denied_will: Word<RawDeniedWill> = Word(RawDeniedWill::Reject),
         pub mosquitto_compatible: bool = false,
         pub failures_per_minute: Count = Count(20),

@@ -18,7 +18,7 @@ mod queue;
 
 use serde::{Deserialize, Serialize};
 
-pub use access::{RawAccess, RawAlgorithm, RawDefault, RawDeniedWill, RawJwt, RawSessions};
+pub use access::{RawAccess, RawAclDefault, RawAlgorithm, RawDeniedWill, RawJwt, RawSessionTakeover};
 pub use admin::{RawAdmin, RawClock, RawFleet, RawLog};
 pub(crate) use bridge::{BYTES_PER_SECOND, UPSTREAMS_MAX};
 pub use bridge::{RawBridge, RawBudget, RawIn, RawOut, RawPack, RawUpstream};
@@ -26,15 +26,17 @@ pub use bridge_queue::RawBridgeQueue;
 pub(crate) use declare::DISK_BYTES_MAX;
 pub use declare::{MIB, Number, Seconds, Section};
 pub use expect::{RawExpect, RawNames};
-pub use key_levels::RawKey;
+pub use key_levels::RawKeyLevels;
 pub use limits::{RawDurability, RawLimits, RawMqtt, RawStore};
 pub use listener::RawListener;
-pub use queue::{RawBacklog, RawQueue, RawQueueDef, RawQueueRule, RawSafety, RawTopicRule, RawUnpack};
+pub use queue::{
+    RawBacklog, RawDurabilityMode, RawQueue, RawQueueDef, RawQueueRule, RawTopicRule, RawUnpack,
+};
 
 /// A whole configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Raw {
+pub struct RawConfig {
     pub listener: Vec<RawListener>,
     pub mqtt: RawMqtt,
     pub store: RawStore,

@@ -5,7 +5,7 @@ use std::path::Path;
 use tidegate_model::BrokerConfig;
 use tidegate_model::limits::{BACKLOGS_MAX, BacklogFile};
 
-use super::Check;
+use super::KeyCheck;
 use crate::keys::nearest;
 use crate::place::SettingsError;
 use crate::raw::{DISK_BYTES_MAX, RawBacklog, RawQueueRule};
@@ -15,7 +15,7 @@ const DISK_BYTES_MIN: u64 = 64 << 20;
 const NAME_BYTES_MAX: usize = 64;
 
 /// Checks all `[[backlog]]` sections, and resolves their paths in `raw`.
-pub fn backlogs(raw: &mut [RawBacklog], check: &Check<'_>) -> Result<Vec<BacklogFile>, SettingsError> {
+pub fn backlogs(raw: &mut [RawBacklog], check: &KeyCheck<'_>) -> Result<Vec<BacklogFile>, SettingsError> {
     if raw.len() > BACKLOGS_MAX {
         let what = format!("expected at most {BACKLOGS_MAX} files, found {}", raw.len());
         return check.fail("backlog", what);
@@ -56,7 +56,7 @@ pub fn named(
     key: &str,
     name: Option<&str>,
     files: &[BacklogFile],
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<Option<u8>, SettingsError> {
     let Some(name) = name else { return Ok(None) };
     match files.iter().position(|file| *file.name == *name) {
@@ -76,7 +76,7 @@ pub fn named(
 pub(crate) fn of_rules(
     raw: &[RawQueueRule],
     limits: &mut BrokerConfig,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<(), SettingsError> {
     for (index, (raw, rule)) in raw.iter().zip(&mut limits.queue_rules).enumerate() {
         let key = format!("queue_rule[{index}].backlog");
@@ -89,7 +89,7 @@ pub(crate) fn of_rules(
 pub fn check_distinct_from_store(
     files: &[BacklogFile],
     store: &Path,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<(), SettingsError> {
     match files.iter().position(|file| file.path == store) {
         Some(at) => {

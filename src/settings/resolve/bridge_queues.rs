@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use tidegate_bridge::config::LinkConfig;
-use tidegate_model::limits::{BridgeQueue, BridgeQueueTable, LimitKey, LimitSource, QueueRule};
+use tidegate_model::limits::{BridgeQueueLimits, BridgeQueueName, LimitKey, LimitSource, QueueRule};
 use tidegate_model::{BrokerConfig, Priority, text};
 
-use super::Check;
+use super::KeyCheck;
 use super::backlogs::named;
 use super::bridge::priority;
 use crate::place::{KeySource, SettingsError};
@@ -20,8 +20,8 @@ const TABLES_MAX: usize = 256;
 pub(super) fn tables(
     raw: &mut [RawBridgeQueue],
     limits: &BrokerConfig,
-    check: &Check<'_>,
-) -> Result<Vec<BridgeQueueTable>, SettingsError> {
+    check: &KeyCheck<'_>,
+) -> Result<Vec<BridgeQueueLimits>, SettingsError> {
     if raw.len() > TABLES_MAX {
         return check
             .fail("bridge_queue", format!("expected at most {TABLES_MAX} tables, found {}", raw.len()));
@@ -44,8 +44,8 @@ fn table(
     index: usize,
     raw: &RawBridgeQueue,
     limits: &BrokerConfig,
-    check: &Check<'_>,
-) -> Result<BridgeQueueTable, SettingsError> {
+    check: &KeyCheck<'_>,
+) -> Result<BridgeQueueLimits, SettingsError> {
     let at = format!("bridge_queue[{index}]");
     if let Some(name) = &raw.bridge
         && (name.is_empty() || name.contains(['*', '/', ':']))
@@ -58,7 +58,7 @@ fn table(
         return check.fail(&format!("{at}.bridge"), what);
     }
 
-    let mut table = BridgeQueueTable { bridge: raw.bridge.as_deref().map(Box::from), ..Default::default() };
+    let mut table = BridgeQueueLimits { bridge: raw.bridge.as_deref().map(Box::from), ..Default::default() };
     if let Some(word) = &raw.priority {
         table.priority = Some(priority(word, &format!("{at}.priority"), check)?);
     }
@@ -72,13 +72,13 @@ fn table(
 
 /// If an earlier table has `key` and the selectors of the table `index`: the one of the two that loses it.
 fn superseded(
-    tables: &[BridgeQueueTable],
+    tables: &[BridgeQueueLimits],
     index: usize,
     key: LimitKey,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<Option<usize>, SettingsError> {
     let table = &tables[index];
-    let is_rival = |other: &BridgeQueueTable| {
+    let is_rival = |other: &BridgeQueueLimits| {
         other.bridge == table.bridge && other.priority == table.priority && other.keys.contains(&key)
     };
     let Some(rival) = tables[..index].iter().position(is_rival) else { return Ok(None) };
@@ -107,7 +107,7 @@ fn superseded(
 pub(super) fn check_keep_exceptions(
     limits: &BrokerConfig,
     links: &[LinkConfig],
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<(), SettingsError> {
     if limits.bridge_queues.is_empty() {
         return Ok(());
@@ -116,7 +116,7 @@ pub(super) fn check_keep_exceptions(
     for name in possible_queues(limits, links) {
         let resolved = limits.limits_of(&name);
         let LimitSource::Rule(rule_at) = resolved.first_match else { continue };
-        let Some(queue) = BridgeQueue::parse(&name) else { continue };
+        let Some(queue) = BridgeQueueName::parse(&name) else { continue };
         let rule = &limits.queue_rules[rule_at];
 
         for key in LimitKey::ALL.into_iter().filter(|key| key.differs(&rule.limits, &resolved.limits)) {
@@ -139,7 +139,7 @@ pub(super) fn check_keep_exceptions(
 /// The queues of the configured bridges, and of those that only a rule names: a removed bridge can still have
 /// a backlog. A `*` in a name stands for any such bridge.
 fn possible_queues(limits: &BrokerConfig, links: &[LinkConfig]) -> impl Iterator<Item = String> {
-    let of_rules = limits.queue_rules.iter().filter_map(|rule| BridgeQueue::parse(&rule.client_pattern));
+    let of_rules = limits.queue_rules.iter().filter_map(|rule| BridgeQueueName::parse(&rule.client_pattern));
     let of_rules: BTreeSet<&str> =
         of_rules.map(|queue| queue.link).filter(|link| !link.contains(':')).collect();
     let all = links.iter().map(LinkConfig::session_id).chain(of_rules.into_iter().map(str::to_owned));
@@ -149,12 +149,12 @@ fn possible_queues(limits: &BrokerConfig, links: &[LinkConfig]) -> impl Iterator
 /// What to write instead, if `rule` singles `queue` out among the queues of `table`.
 fn remedy_if_narrower(
     rule: &QueueRule,
-    table: &BridgeQueueTable,
-    queue: &BridgeQueue<'_>,
+    table: &BridgeQueueLimits,
+    queue: &BridgeQueueName<'_>,
     links: &[LinkConfig],
 ) -> Option<String> {
     let misses = |link: &str, priority: Priority| {
-        BridgeQueue::parse(&priority.queue_of(link)).is_some_and(|other| !rule.matches(&other))
+        BridgeQueueName::parse(&priority.queue_of(link)).is_some_and(|other| !rule.matches(&other))
     };
     let missed_links = || links.iter().filter(|link| misses(&link.session_id(), queue.priority));
     let is_for_shard = missed_links().any(|link| link.bridge() == queue.bridge());

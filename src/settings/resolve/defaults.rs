@@ -13,10 +13,10 @@ use tidegate_model::BrokerConfig;
 use tidegate_model::limits::unpack;
 use tidegate_model::text::units::Count;
 
-use super::Check;
+use super::KeyCheck;
 use super::memory::{handshakes_within, not_fitted, three_quarters};
 use crate::Listener;
-use crate::raw::{MIB, Raw, RawLimits};
+use crate::raw::{MIB, RawConfig, RawLimits};
 use crate::show::{memory_parts, memory_sum, tls_sessions_bytes};
 
 /// Machines with more memory have the built-in defaults.
@@ -33,10 +33,10 @@ const SESSION_STATE_BYTES_MIN: u64 = 4 * MIB;
 
 /// The defaults on a machine with `memory` bytes. On a large one, an unpacker gets more connections.
 pub(super) fn choose(
-    raw: &Raw,
+    raw: &RawConfig,
     memory: Option<u64>,
     listeners: &[Listener],
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> BrokerConfig {
     match memory.filter(|memory| *memory <= SMALL_MACHINE_BYTES_MAX) {
         Some(memory) => of_small_machine(&raw.limits, memory, listeners, check),
@@ -46,7 +46,11 @@ pub(super) fn choose(
 }
 
 /// Takes back the further connections that an unpacker gets by default, and the session state for them.
-pub(super) fn without_further_connections(raw: &mut RawLimits, limits: &mut BrokerConfig, check: &Check<'_>) {
+pub(super) fn without_further_connections(
+    raw: &mut RawLimits,
+    limits: &mut BrokerConfig,
+    check: &KeyCheck<'_>,
+) {
     let usual = BrokerConfig::default();
     if limits.connections_max <= usual.connections_max || check.origins.is_set("limits.connections_max") {
         return;
@@ -57,7 +61,7 @@ pub(super) fn without_further_connections(raw: &mut RawLimits, limits: &mut Brok
 }
 
 /// The configured `limits`, with `defaults` for those that follow the machine and were not set.
-pub(super) fn filled(limits: &RawLimits, defaults: &BrokerConfig, check: &Check<'_>) -> RawLimits {
+pub(super) fn filled(limits: &RawLimits, defaults: &BrokerConfig, check: &KeyCheck<'_>) -> RawLimits {
     let fill = |key: &str, value: &mut u64, default: u64| {
         if !check.origins.is_set(key) {
             *value = default;
@@ -93,7 +97,7 @@ fn of_small_machine(
     limits: &RawLimits,
     memory: u64,
     listeners: &[Listener],
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> BrokerConfig {
     let fitted_with = |listeners: &[Listener]| {
         first_fitting(memory, |step| {

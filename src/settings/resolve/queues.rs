@@ -3,7 +3,7 @@
 use tidegate_model::topic::{self, QUEUE_PREFIX};
 use tidegate_model::{BrokerConfig, QueueDef};
 
-use super::Check;
+use super::KeyCheck;
 use super::backlogs::named;
 use crate::place::SettingsError;
 use crate::raw::RawQueueDef;
@@ -19,7 +19,7 @@ const BINDS_MAX: usize = 64;
 pub fn queue_defs(
     raw: &[RawQueueDef],
     limits: &BrokerConfig,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<Vec<QueueDef>, SettingsError> {
     if raw.len() > QUEUE_DEFS_MAX.min(limits.named_queues_max as usize) {
         let most = QUEUE_DEFS_MAX.min(limits.named_queues_max as usize);
@@ -41,7 +41,7 @@ fn queue_def(
     index: usize,
     raw: &RawQueueDef,
     limits: &BrokerConfig,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<QueueDef, SettingsError> {
     let key = |name: &str| format!("queue_def[{index}].{name}");
     queue_name(&key("name"), &raw.name, limits, check)?;
@@ -63,7 +63,12 @@ fn queue_def(
     Ok(def)
 }
 
-fn queue_name(key: &str, name: &str, limits: &BrokerConfig, check: &Check<'_>) -> Result<(), SettingsError> {
+fn queue_name(
+    key: &str,
+    name: &str,
+    limits: &BrokerConfig,
+    check: &KeyCheck<'_>,
+) -> Result<(), SettingsError> {
     if name.is_empty() {
         return check.fail(key, "expected the name of a queue, without $queue/");
     }
@@ -75,7 +80,7 @@ fn binds(
     key: &str,
     raw: &RawQueueDef,
     limits: &BrokerConfig,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<Vec<Box<str>>, SettingsError> {
     if raw.bind.len() > BINDS_MAX {
         return check.fail(key, format!("expected at most {BINDS_MAX} filters, found {}", raw.bind.len()));

@@ -1,12 +1,12 @@
 //! `[[unpack]]`: the topics on which packs arrive.
 
 use tidegate_bridge::config::LinkConfig;
-use tidegate_bridge::config::kind::Kind;
+use tidegate_bridge::config::kind::ProtocolKind;
 use tidegate_model::limits::unpack::FILTERS_MAX;
 use tidegate_model::topic::{self, Filter};
 use tidegate_model::{BrokerConfig, pack};
 
-use super::Check;
+use super::KeyCheck;
 use crate::place::SettingsError;
 use crate::raw::RawUnpack;
 
@@ -16,7 +16,7 @@ const EXAMPLE: &str = "write one such as \"+/pack\"";
 pub fn filters(
     raw: &[RawUnpack],
     limits: &BrokerConfig,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<Vec<Box<str>>, SettingsError> {
     let mut filters: Vec<Box<str>> = Vec::new();
     for (index, RawUnpack { filter, .. }) in raw.iter().enumerate() {
@@ -41,7 +41,11 @@ pub fn wait_millis(limits: &BrokerConfig, bridges: &[LinkConfig]) -> Option<u64>
     if limits.unpack.is_empty() {
         return None;
     }
-    bridges.iter().filter(|link| link.kind == Kind::Mqtt).map(|link| link.subscriber_wait_millis).min()
+    bridges
+        .iter()
+        .filter(|link| link.kind == ProtocolKind::Mqtt)
+        .map(|link| link.subscriber_wait_millis)
+        .min()
 }
 
 fn fault(text: &str, limits: &BrokerConfig) -> Option<String> {

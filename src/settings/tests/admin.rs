@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use tidegate_access::password::{SALT_BYTES, Stored};
-use tidegate_access::policy::Access;
+use tidegate_access::password::{PasswordHash, SALT_BYTES};
+use tidegate_access::policy::AccessConfig;
 
 use super::Case;
-use crate::last_good::Texts;
+use crate::last_good::ConfigTexts;
 
 const PLAIN: &str = "plain_remote = 'yes, passwords cross this network in plain text'\n";
 const TLS: &str = "[[listener]]\nurl = 'mqtts://127.0.0.1'\ncert_file = 's.pem'\nkey_file = 's.key'\n";
@@ -63,11 +63,11 @@ fn lists_and_spans_can_be_set_by_flags_too() {
 fn a_password_file_in_which_nobody_ever_was_is_not_lost_though_the_page_has_users() {
     let case = Case::new("# all in flags");
     let [users, data] = ["users", "data"].map(|name| case.path(name).display().to_string());
-    let hash = Stored::create(b"x", &[1; SALT_BYTES]);
+    let hash = PasswordHash::create(b"x", &[1; SALT_BYTES]);
     let case = case.set(&format!("access.password_file={users}")).set(&format!("store.data_dir={data}"));
     let case = case.file("users", "\n").file("data/passwords", &format!("ann:{hash}\n"));
     let settings = case.settings();
-    let in_force = |access: Access| Texts { access: access.texts, ..Texts::default() };
+    let in_force = |access: AccessConfig| ConfigTexts { access: access.texts, ..ConfigTexts::default() };
     let access = settings.read_access().unwrap();
     assert!(access.policy.users.as_ref().is_some_and(|users| users.len() == 1));
     let old = in_force(settings.read_access_after(&in_force(access)).unwrap());

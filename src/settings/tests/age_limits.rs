@@ -6,7 +6,7 @@ fn named_limits(text: &str) -> Vec<String> {
     let loaded = Case::new(text).load().unwrap();
     let queues =
         loaded.queues_in_effect().into_iter().map(|queue| format!("{}: {}", queue.name, queue.limits));
-    queues.chain(loaded.age_notes()).collect()
+    queues.chain(loaded.age_notices()).collect()
 }
 
 #[test]

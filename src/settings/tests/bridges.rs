@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::pack::PackConfig;
-use tidegate_bridge::config::standbys::Standbys;
-use tidegate_bridge::config::{LinkConfig, Protocol, Rule, TlsConfig};
+use tidegate_bridge::config::standbys::StandbyKind;
+use tidegate_bridge::config::{LinkConfig, MqttVersion, Rule, TlsConfig};
 use tidegate_model::Qos;
 
 use super::Case;
@@ -45,7 +45,7 @@ fn a_bridge_is_its_defaults_and_what_is_said() {
     let expected = LinkConfig {
         name: "up".into(),
         addresses: vec![Address { host: "127.0.0.1".into(), port: 2, tls: true }],
-        protocol: Protocol::V4,
+        protocol: MqttVersion::V4,
         client_id: "gw".into(),
         gateway_id: "gw".into(),
         keep_alive_secs: 10,
@@ -78,7 +78,7 @@ fn each_gateway_has_its_own_order_of_the_nodes_of_a_cluster() {
         );
         let link = Case::new(&text).settings().bridges.remove(0);
         let url = |at: usize| link.url(at).unwrap();
-        assert_eq!(link.standbys, if spread { Standbys::Cluster } else { Standbys::Unknown });
+        assert_eq!(link.standbys, if spread { StandbyKind::Cluster } else { StandbyKind::Unknown });
         [url(0), url(1), url(2)]
     };
     let listed = ["mqtt://a:1883", "mqtt://b:1883", "wss://c:443/x"];

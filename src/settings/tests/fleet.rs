@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidegate_bridge::presence::Presence;
+use tidegate_bridge::presence::PresenceConfig;
 
 use crate::tests::Case;
 
@@ -12,7 +12,7 @@ const OUT: &str = "[[bridge.out]]\nfilter = '#'\n";
 #[test]
 fn the_link_of_the_fleet_gets_topics_with_the_name_of_the_gateway() {
     let settings = Case::new(&format!("[fleet]\nbridge = 'up'\nevery = '1m'\n{BRIDGE}{OUT}")).settings();
-    let presence = Presence {
+    let presence = PresenceConfig {
         online: "tidegate/gw/online".into(),
         health: Some("tidegate/gw/health".into()),
         every: Duration::from_secs(60),

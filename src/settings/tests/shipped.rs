@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::Case;
 use crate::keys::section;
-use crate::{Environment, Overrides, Settings, load};
+use crate::{Environment, FlagOverrides, Settings, load};
 
 const REFERENCE: &str = include_str!("../../../config/tidegate.toml");
 pub(super) const GATEWAY: &str = include_str!("../../../config/examples/gateway.toml");
@@ -115,7 +115,7 @@ fn every_example_loads() {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_some_and(|extension| extension == "toml") {
-            let loaded = load(Some(&path), &Environment::default(), &Overrides::default());
+            let loaded = load(Some(&path), &Environment::default(), &FlagOverrides::default());
             let loaded = loaded.unwrap_or_else(|error| panic!("{error}"));
             assert!(!loaded.settings.bridges.is_empty());
             assert_eq!(loaded.over_budget, None);

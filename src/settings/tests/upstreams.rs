@@ -1,8 +1,8 @@
 //! Several central brokers for one bridge.
 
-use tidegate_bridge::config::standbys::Standbys;
+use tidegate_bridge::config::standbys::StandbyKind;
 use tidegate_bridge::targets::sharding::shares;
-use tidegate_model::link::placement::KeyLevels;
+use tidegate_model::bridge::placement::KeyLevels;
 
 use crate::effective_toml;
 use crate::tests::Case;
@@ -27,7 +27,7 @@ fn each_central_broker_gets_a_link_with_its_part_of_the_bounds() {
     assert_eq!((&links[0].out[0].key, links[0].out[0].masters), (&KeyLevels::These(vec![2, 4]), 2));
     // Each stands in for the other.
     let ports = |at: usize| links[at].addresses.iter().map(|address| address.port).collect::<Vec<_>>();
-    assert_eq!((ports(0), ports(1), links[0].standbys), (vec![2, 3], vec![3, 2], Standbys::Others));
+    assert_eq!((ports(0), ports(1), links[0].standbys), (vec![2, 3], vec![3, 2], StandbyKind::OtherShards));
     // What is shown can be read again.
     let shown = effective_toml(&case.load().unwrap()).unwrap();
     assert_eq!(Case::new(&shown).settings().bridges, links, "{shown}");

@@ -10,17 +10,17 @@ use std::sync::atomic::Ordering;
 
 use redb::{ReadableDatabase, ReadableTable};
 use tidegate_model::storage::disk_bytes;
-use tidegate_model::storage::footprint::{Footprint, NEARLY_EMPTY_BYTES};
+use tidegate_model::storage::footprint::{NEARLY_EMPTY_BYTES, QueueFootprint};
 use tidegate_model::{QueueId, Seq, StoreEvent};
 
 use super::{Backlogs, catch_damage};
 use crate::cold::database::catch_panic::guard_pages;
-use crate::cold::segment::{FILL_BYTES, Index, segment_key};
+use crate::cold::segment::{FILL_BYTES, SegmentIndex, segment_key};
 use crate::cold::write::decode_share;
-use crate::cold::{Cold, SEGMENT_INDEX, SHARE, damaged, redb_error};
+use crate::cold::{ColdTier, SEGMENT_INDEX, SHARE, damaged, redb_error};
 use crate::error::StoreError;
-use crate::hot::queue::Part;
-use crate::state::Shared;
+use crate::hot::queue::BacklogPart;
+use crate::state::SharedState;
 
 const CHANGE_DIVISOR: u64 = 64;
 /// The sizes of so many shared blocks of a queue are looked up. Of the later ones, an ever smaller sample is.
@@ -30,7 +30,7 @@ const SHARED_PAGE_BYTES_MAX: u64 = 2048;
 
 /// The totals of all files, by which a change is noticed.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Totals {
+pub(super) struct FileTotals {
     written_bytes: u64,
     stored_bytes: u64,
     files: usize,
@@ -41,12 +41,12 @@ struct LargeQueue {
     id: QueueId,
     floor: Seq,
     cold_bytes: u64,
-    parts: Vec<Part>,
+    parts: Vec<BacklogPart>,
 }
 
 impl Backlogs {
     /// Reports the footprints of the large queues to the driver, if they are due. No checkpoint may be running.
-    pub(crate) fn report_footprints(&self, shared: &Shared) {
+    pub(crate) fn report_footprints(&self, shared: &SharedState) {
         if !self.take_due_measurement(shared) {
             return;
         }
@@ -57,9 +57,9 @@ impl Backlogs {
         shared.events.push(StoreEvent::Footprints(footprints.collect()));
     }
 
-    fn take_due_measurement(&self, shared: &Shared) -> bool {
+    fn take_due_measurement(&self, shared: &SharedState) -> bool {
         let Some(room_bytes) = shared.room_report.least_half_full_bytes() else { return false };
-        let mut now = Totals {
+        let mut now = FileTotals {
             written_bytes: shared.counters.cold_bytes.load(Ordering::Relaxed),
             stored_bytes: shared.meta().stored_bytes,
             files: 1,
@@ -80,9 +80,9 @@ impl Backlogs {
         is_due
     }
 
-    fn measure(&self, shared: &Shared, queue: &LargeQueue) -> Option<Footprint> {
+    fn measure(&self, shared: &SharedState, queue: &LargeQueue) -> Option<QueueFootprint> {
         let mut footprint =
-            Footprint { queue: queue.id, message_bytes: queue.cold_bytes, ..Footprint::default() };
+            QueueFootprint { queue: queue.id, message_bytes: queue.cold_bytes, ..QueueFootprint::default() };
         guard_pages(|| add_segments(&shared.cold, queue, Seq::MAX, &mut footprint)).ok()?;
         for part in queue.parts.iter().filter(|part| part.end > queue.floor) {
             let file = self.file(part.file)?;
@@ -92,7 +92,7 @@ impl Backlogs {
     }
 }
 
-fn large_queues(shared: &Shared) -> Vec<LargeQueue> {
+fn large_queues(shared: &SharedState) -> Vec<LargeQueue> {
     let hot = shared.hot();
     let large = hot
         .queues
@@ -112,10 +112,10 @@ fn large_queues(shared: &Shared) -> Vec<LargeQueue> {
 
 /// Adds the queue's segments in `cold` that begin before `end`, and the shared blocks that they refer to.
 fn add_segments(
-    cold: &Cold,
+    cold: &ColdTier,
     queue: &LargeQueue,
     end: Seq,
-    footprint: &mut Footprint,
+    footprint: &mut QueueFootprint,
 ) -> Result<(), StoreError> {
     let database = cold.access()?;
     let tx = database.begin_read().map_err(redb_error("begin"))?;
@@ -127,7 +127,7 @@ fn add_segments(
     let mut blocks = 0;
     for item in indexes.range(&keys.start..&keys.end).map_err(redb_error("read"))? {
         let (_, raw) = item.map_err(redb_error("read"))?;
-        let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
+        let index = SegmentIndex::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
         if index.last < queue.floor {
             continue;
         }

@@ -4,10 +4,10 @@ use tidegate_model::{QueueId, Seq};
 
 use super::Backlogs;
 use super::monitor::has_any;
-use crate::cold::read::Snapshot;
+use crate::cold::read::CommitReader;
 use crate::error::StoreError;
-use crate::repair::salvage::{Part, count};
-use crate::state::Shared;
+use crate::repair::salvage::{QueueInFile, count};
+use crate::state::SharedState;
 
 impl Backlogs {
     /// Removes all references to the backlog file `name`; returns the number of abandoned messages. No broker
@@ -15,7 +15,7 @@ impl Backlogs {
     ///
     /// # Errors
     /// If the file is unknown or in use, or another unavailable file has messages of the same queues.
-    pub fn forget(&self, shared: &Shared, name: &str) -> Result<u64, StoreError> {
+    pub fn forget(&self, shared: &SharedState, name: &str) -> Result<u64, StoreError> {
         let Some(backlog) = self.all().iter().find(|backlog| *backlog.name == *name) else {
             let names: Vec<&str> = self.all().iter().map(|backlog| &*backlog.name).collect();
             let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
@@ -49,7 +49,7 @@ impl Backlogs {
     /// returns their number.
     pub(super) fn recount(
         &self,
-        shared: &Shared,
+        shared: &SharedState,
         id: QueueId,
         abandoned: Option<u8>,
     ) -> Result<u64, StoreError> {
@@ -71,7 +71,7 @@ impl Backlogs {
                     "another backlog file with messages of the same queues is unavailable: bring that back first".into(),
                 ));
             };
-            parts.push(Part { file: Snapshot::of(access)?, end });
+            parts.push(QueueInFile { file: CommitReader::of(access)?, end });
         }
         let there = count(&mut parts, id, queue)?;
         let lost = queue.cold_messages.saturating_sub(there.messages);

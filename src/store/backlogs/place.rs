@@ -9,14 +9,14 @@ use std::time::Duration;
 use tidegate_files::rights::cannot_write;
 use tidegate_model::limits::BACKLOG_WAIT_SECONDS_MAX;
 
-use super::timed::{Calls, TimedDisk};
+use super::timed::{CallSeries, TimedDisk};
 use super::timed_file::TimedFile;
 use crate::error::StoreError;
 use crate::media::old_files::{can_keep_damaged, rename_damaged};
 use crate::media::{Media, RealFile, UNFINISHED_SUFFIX, with_suffix};
 
 /// Fills an empty medium.
-pub type Fill<'a> = &'a dyn Fn(&Arc<dyn Media>) -> Result<(), StoreError>;
+pub type MediaInitializer<'a> = &'a dyn Fn(&Arc<dyn Media>) -> Result<(), StoreError>;
 
 /// The location of a backlog file.
 pub trait BacklogLocation: std::fmt::Debug + Send + Sync {
@@ -31,10 +31,10 @@ pub trait BacklogLocation: std::fmt::Debug + Send + Sync {
 
     /// Creates a file with what `fill` writes. It gets its name only when complete, and replaces an existing
     /// file.
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError>;
+    fn make(&self, fill: MediaInitializer<'_>) -> Result<Arc<dyn Media>, StoreError>;
 
     /// As [`make`](Self::make), but keeps the existing file under another name, which is returned.
-    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError>;
+    fn replace(&self, fill: MediaInitializer<'_>) -> Result<PathBuf, StoreError>;
 
     /// Whether a name is left for the file that [`replace`](Self::replace) keeps.
     fn can_replace(&self) -> bool {
@@ -73,20 +73,20 @@ impl BacklogLocation for FileLocation {
         }
     }
 
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
+    fn make(&self, fill: MediaInitializer<'_>) -> Result<Arc<dyn Media>, StoreError> {
         let (file, ()) = self.write(fill, |_| Ok(()))?;
         // Clear the old file's damage marker, which would make the next start recover the new file.
-        file.note_unreadable(false);
+        file.set_unreadable_marker(false);
         Ok(file)
     }
 
-    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
+    fn replace(&self, fill: MediaInitializer<'_>) -> Result<PathBuf, StoreError> {
         self.write(fill, rename_damaged).map(|(_, renamed_file)| renamed_file)
     }
 
     fn can_replace(&self) -> bool {
-        let answer = self.calls().and_then(|calls| self.call(&calls, |path| Ok(can_keep_damaged(path))));
-        answer.unwrap_or(false)
+        let outcome = self.calls().and_then(|calls| self.call(&calls, |path| Ok(can_keep_damaged(path))));
+        outcome.unwrap_or(false)
     }
 
     fn is_elsewhere(&self) -> bool {
@@ -107,13 +107,13 @@ impl FileLocation {
         Self { path: path.to_owned(), store: store.to_owned(), disk }
     }
 
-    fn calls(&self) -> Result<Calls, StoreError> {
+    fn calls(&self) -> Result<CallSeries, StoreError> {
         self.disk.calls().map_err(StoreError::io(REACH))
     }
 
     fn call<T: Send + 'static>(
         &self,
-        calls: &Calls,
+        calls: &CallSeries,
         work: impl FnOnce(&Path) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let path = self.path();
@@ -126,7 +126,7 @@ impl FileLocation {
     /// incomplete.
     fn write<T: Send + 'static>(
         &self,
-        fill: Fill<'_>,
+        fill: MediaInitializer<'_>,
         make_way: fn(&Path) -> Result<T, StoreError>,
     ) -> Result<(Arc<dyn Media>, T), StoreError> {
         let calls = self.calls()?;

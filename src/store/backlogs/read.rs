@@ -11,9 +11,9 @@ use tidegate_model::Seq;
 use tidegate_model::storage::PageEntry;
 
 use super::{BacklogFile, Backlogs, catch_damage};
-use crate::cold::read::{ColdQuery, FileReader, Source};
+use crate::cold::read::{ColdQuery, ColdSource, FileReader};
 use crate::error::StoreError;
-use crate::state::Shared;
+use crate::state::SharedState;
 
 /// The most retries of a read while the file's database is reopened, after a checkpoint that found no space.
 const REOPEN_RETRIES_MAX: u32 = 200;
@@ -32,7 +32,7 @@ fn retry_while_reopening<T>(mut work: impl FnMut() -> Result<T, StoreError>) -> 
 }
 
 #[derive(Debug)]
-pub enum QueryResult {
+pub enum ColdQueryResult {
     /// Unsettled messages in ascending order, and the sequence number to continue from.
     Page(Vec<PageEntry>, Seq),
     /// As `Page`, for browsing: without the messages of an unavailable file.
@@ -58,45 +58,45 @@ struct Next {
     file: Option<Arc<BacklogFile>>,
 }
 
-fn source_of(file: &BacklogFile) -> Source<'_> {
-    Source { cold: &file.cold, pending_filters: &file.pending_filters, counters: &file.counters }
+fn source_of(file: &BacklogFile) -> ColdSource<'_> {
+    ColdSource { cold: &file.cold, pending_filters: &file.pending_filters, counters: &file.counters }
 }
 
 impl ColdReader {
     pub fn read(
         &mut self,
-        shared: &Shared,
+        shared: &SharedState,
         backlogs: &Backlogs,
         query: &ColdQuery,
-    ) -> Result<QueryResult, StoreError> {
-        let own = Source {
+    ) -> Result<ColdQueryResult, StoreError> {
+        let own = ColdSource {
             cold: &shared.cold,
             pending_filters: &shared.pending_filters,
             counters: &shared.counters,
         };
         if query.parts.iter().all(|part| part.end <= query.from) {
             let (entries, next) = self.own.read(&own, query, query.until)?;
-            return Ok(QueryResult::Page(entries, next));
+            return Ok(ColdQueryResult::Page(entries, next));
         }
         loop {
             let Some((mut nexts, is_whole)) = self.others_of(shared, backlogs, query) else {
-                return Ok(QueryResult::Unavailable);
+                return Ok(ColdQueryResult::Unavailable);
             };
-            let answer = if is_whole { QueryResult::Page } else { QueryResult::Part };
+            let to_result = if is_whole { ColdQueryResult::Page } else { ColdQueryResult::Part };
             if let Some(first) = self.own.first_from(&own, query.queue, query.from)? {
                 nexts.push(Next { first, until: Seq::MAX, file: None });
             }
             nexts.sort_by_key(|next| next.first);
             let mut nexts = nexts.into_iter();
-            let Some(now) = nexts.next() else { return Ok(answer(Vec::new(), query.until)) };
+            let Some(now) = nexts.next() else { return Ok(to_result(Vec::new(), query.until)) };
             let until = nexts.next().map_or(Seq::MAX, |after| after.first).min(now.until).min(query.until);
             let Some(file) = now.file else {
                 let (entries, next) = self.own.read(&own, query, until)?;
-                return Ok(answer(entries, next));
+                return Ok(to_result(entries, next));
             };
             let reader = self.reader_of(&file);
             match retry_while_reopening(|| reader.read(&source_of(&file), query, until)) {
-                Ok((entries, next)) => return Ok(answer(entries, next)),
+                Ok((entries, next)) => return Ok(to_result(entries, next)),
                 Err(error) => backlogs.fail(shared, file.number, &error),
             }
         }
@@ -106,7 +106,7 @@ impl ColdReader {
     /// unavailable, and the query must keep the order.
     fn others_of(
         &mut self,
-        shared: &Shared,
+        shared: &SharedState,
         backlogs: &Backlogs,
         query: &ColdQuery,
     ) -> Option<(Vec<Next>, bool)> {

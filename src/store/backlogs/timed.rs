@@ -4,7 +4,7 @@
 //! queues. So a helper thread makes each call, and the caller times out. The file then counts as failed. The
 //! main file has no timeout, because nothing could take its place.
 //!
-//! A call that timed out may still take effect. So its whole [series](Calls) fails from then on, and no new
+//! A call that timed out may still take effect. So its whole [series](CallSeries) fails from then on, and no new
 //! series begins before the call has returned. Bound: one helper for each concurrent caller.
 
 use std::io;
@@ -30,7 +30,7 @@ pub(crate) struct TimedDisk {
 
 /// A series of calls to a disk. It ends when any call to that disk times out.
 #[derive(Clone, Debug)]
-pub(crate) struct Calls {
+pub(crate) struct CallSeries {
     disk: Arc<TimedDisk>,
     hangs_before: u64,
 }
@@ -68,12 +68,12 @@ impl TimedDisk {
     ///
     /// # Errors
     /// While the disk [hangs](Self::hangs).
-    pub(crate) fn calls(self: &Arc<Self>) -> io::Result<Calls> {
+    pub(crate) fn calls(self: &Arc<Self>) -> io::Result<CallSeries> {
         let mut helpers = self.helpers();
         if helpers.hangs() {
-            return Err(no_answer());
+            return Err(timeout_error());
         }
-        Ok(Calls { disk: self.clone(), hangs_before: self.hangs.load(Ordering::Acquire) })
+        Ok(CallSeries { disk: self.clone(), hangs_before: self.hangs.load(Ordering::Acquire) })
     }
 
     fn helpers(&self) -> MutexGuard<'_, Helpers> {
@@ -92,22 +92,22 @@ impl TimedDisk {
     ) -> io::Result<T> {
         let idle = self.helpers().idle.pop();
         let helper = idle.map_or_else(Helper::start, Ok)?;
-        let (answers, answer) = sync_channel(1);
+        let (sender, receiver) = sync_channel(1);
         // Ignore a failed send: if the helper thread has ended, the wait for its result fails too.
-        let _ = helper.work.send(Box::new(move || drop(answers.send(work()))));
-        let answer = answer.recv_timeout(wait);
+        let _ = helper.work.send(Box::new(move || drop(sender.send(work()))));
+        let outcome = receiver.recv_timeout(wait);
         let mut helpers = self.helpers();
-        if answer.is_ok() {
+        if outcome.is_ok() {
             helpers.idle.push(helper);
         } else {
             helpers.abandoned.push(helper.thread);
             self.hangs.fetch_add(1, Ordering::AcqRel);
         }
-        answer.map_err(|_| no_answer())
+        outcome.map_err(|_| timeout_error())
     }
 }
 
-impl Calls {
+impl CallSeries {
     /// Whether a call to the disk has timed out since the series began.
     pub(crate) fn has_ended(&self) -> bool {
         self.disk.hangs.load(Ordering::Acquire) != self.hangs_before
@@ -120,7 +120,7 @@ impl Calls {
     /// effect then.
     pub(crate) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         if self.has_ended() {
-            return Err(no_answer());
+            return Err(timeout_error());
         }
         self.disk.run(self.disk.wait_now(), work)
     }
@@ -132,12 +132,12 @@ impl Calls {
     }
 
     /// Adds unsynced bytes, which extend the timeout.
-    pub(crate) fn note_write(&self, bytes: u64) {
+    pub(crate) fn record_write(&self, bytes: u64) {
         self.disk.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Records a completed sync, which resets the timeout to its minimum.
-    pub(crate) fn note_sync(&self) {
+    pub(crate) fn record_sync(&self) {
         self.disk.unsynced_bytes.store(0, Ordering::Relaxed);
     }
 }
@@ -161,7 +161,7 @@ impl Helper {
     }
 }
 
-fn no_answer() -> io::Error {
+fn timeout_error() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "the disk does not answer")
 }
 
@@ -203,9 +203,9 @@ mod tests {
     fn a_slow_card_gets_the_time_to_write_what_waits() {
         let disk = TimedDisk::new(Duration::from_secs(10));
         let calls = disk.calls().unwrap();
-        calls.note_write(20 * BACKLOG_BYTES_PER_SECOND_MIN);
+        calls.record_write(20 * BACKLOG_BYTES_PER_SECOND_MIN);
         assert_eq!(disk.wait_now(), Duration::from_secs(30));
-        calls.note_sync();
+        calls.record_sync();
         assert_eq!(disk.wait_now(), Duration::from_secs(10));
     }
 }

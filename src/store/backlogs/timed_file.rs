@@ -7,21 +7,21 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::timed::Calls;
+use super::timed::CallSeries;
 use crate::media::Media;
-use crate::media::file_systems::Blocks;
+use crate::media::file_systems::BlockAllocation;
 
 /// A wrapper that runs a medium's operations on helper threads, with a timeout.
 #[derive(Debug)]
 pub(crate) struct TimedFile {
     /// The wrapped medium; `None` only during `drop`.
     file: Option<Arc<dyn Media>>,
-    calls: Calls,
+    calls: CallSeries,
 }
 
 impl TimedFile {
     /// Wraps `file`. All operations fail once a timeout has ended the series `calls`.
-    pub(crate) fn around(file: Arc<dyn Media>, calls: &Calls) -> Arc<dyn Media> {
+    pub(crate) fn around(file: Arc<dyn Media>, calls: &CallSeries) -> Arc<dyn Media> {
         Arc::new(Self { file: Some(file), calls: calls.clone() })
     }
 
@@ -35,7 +35,7 @@ impl TimedFile {
     }
 
     fn sync(&self, sync: fn(&dyn Media) -> io::Result<()>) -> io::Result<()> {
-        self.call(sync)?.inspect(|()| self.calls.note_sync())
+        self.call(sync)?.inspect(|()| self.calls.record_sync())
     }
 }
 
@@ -55,7 +55,7 @@ impl Media for TimedFile {
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let copy = data.to_vec();
         self.call(move |file| file.write_at(offset, &copy))??;
-        self.calls.note_write(data.len() as u64);
+        self.calls.record_write(data.len() as u64);
         Ok(())
     }
 
@@ -103,8 +103,8 @@ impl Media for TimedFile {
         self.call(|file| file.size_max()).ok()?
     }
 
-    fn blocks(&self) -> Blocks {
-        self.call(|file| file.blocks()).unwrap_or(Blocks::Sparse)
+    fn blocks(&self) -> BlockAllocation {
+        self.call(|file| file.blocks()).unwrap_or(BlockAllocation::Sparse)
     }
 
     fn successor(&self) -> io::Result<Option<Arc<dyn Media>>> {
@@ -127,11 +127,11 @@ impl Media for TimedFile {
         self.calls.has_ended()
     }
 
-    fn note_unreadable(&self, unreadable: bool) {
-        let _ = self.call(move |file| file.note_unreadable(unreadable));
+    fn set_unreadable_marker(&self, unreadable: bool) {
+        let _ = self.call(move |file| file.set_unreadable_marker(unreadable));
     }
 
-    fn is_noted_unreadable(&self) -> bool {
-        self.call(|file| file.is_noted_unreadable()).unwrap_or(false)
+    fn has_unreadable_marker(&self) -> bool {
+        self.call(|file| file.has_unreadable_marker()).unwrap_or(false)
     }
 }

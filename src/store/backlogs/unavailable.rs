@@ -9,7 +9,7 @@ use crate::error::StoreError;
 
 /// Why a backlog file is not in use.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unavailable {
+pub enum UnavailableReason {
     /// There is no file, and the store has used one.
     #[error("the file is not there")]
     Missing,
@@ -36,13 +36,13 @@ pub enum Unavailable {
     Failed(String),
 }
 
-impl From<StoreError> for Unavailable {
+impl From<StoreError> for UnavailableReason {
     fn from(error: StoreError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl Unavailable {
+impl UnavailableReason {
     /// The name of this state in the status.
     pub fn word(&self) -> &'static str {
         match self {

@@ -8,81 +8,82 @@ use redb::{Durability, ReadableTable};
 use tidegate_model::{QueueId, Seq};
 
 use super::file::BacklogFile;
-use crate::cold::backlog_ids::{OWNER_KEY, Owner};
+use crate::cold::backlog_ids::{BacklogOwner, OWNER_KEY};
 use crate::cold::create::random_salt;
-use crate::cold::repack::Packed;
-use crate::cold::segment::{Index, segment_key, split_key};
-use crate::cold::shared_blocks::Shares;
-use crate::cold::write::{Tables, Written};
-use crate::cold::{META, META_KEY, Meta, damaged, redb_error};
+use crate::cold::repack::RepackResult;
+use crate::cold::segment::{SegmentIndex, segment_key, split_key};
+use crate::cold::shared_blocks::SharedBlockPlan;
+use crate::cold::write::{CheckpointResult, WriteTables};
+use crate::cold::{CheckpointMeta, META, META_KEY, damaged, redb_error};
 use crate::error::StoreError;
-use crate::hot::packed::PackedPart;
-use crate::hot::queue::Part;
-use crate::hot::{Hot, Packing, QueuePlan, Snapshot};
+use crate::hot::queue::BacklogPart;
+use crate::hot::repacked::RepackedPart;
+use crate::hot::{CheckpointSnapshot, HotTier, QueuePlan, RepackGoal};
 
 impl QueuePlan {
     /// Whether a backlog file may still contain messages of this settled run.
     pub(crate) fn is_needed_elsewhere(&self, run: &(Seq, Seq)) -> bool {
-        let packed = |part: &Part| self.packed.iter().find(|packed| packed.file == part.file);
-        self.parts.iter().any(|part| match packed(part) {
-            Some(packed) => packed.runs.binary_search(run).is_ok(),
+        let repacked = |part: &BacklogPart| self.repacked.iter().find(|repacked| repacked.file == part.file);
+        self.parts.iter().any(|part| match repacked(part) {
+            Some(repacked) => repacked.runs.binary_search(run).is_ok(),
             None => run.0 < part.end,
         })
     }
 
     /// The floor that the backlog files allow. `floor` applies to files that were not repacked.
     pub(crate) fn floor_elsewhere(&self, floor: Seq) -> Seq {
-        let packed = |part: &Part| self.packed.iter().find(|packed| packed.file == part.file);
-        let floors = self.parts.iter().map(|part| packed(part).map_or(floor, |packed| packed.floor));
+        let repacked = |part: &BacklogPart| self.repacked.iter().find(|repacked| repacked.file == part.file);
+        let floors = self.parts.iter().map(|part| repacked(part).map_or(floor, |repacked| repacked.floor));
         floors.min().unwrap_or(Seq::MAX)
     }
 }
 
 /// What each queue has in backlog files.
-type QueueExtents = HashMap<QueueId, Vec<Part>>;
+type QueueExtents = HashMap<QueueId, Vec<BacklogPart>>;
 
 /// One checkpoint's work in one backlog file.
 #[derive(Debug, Default)]
-pub(crate) struct FilePlan {
+pub(crate) struct BacklogFilePlan {
     /// Queues with messages or settled segments for this file.
     queues: Vec<QueuePlan>,
     /// For each queue: its index in the snapshot, and its recorded end in this file.
-    whose: Vec<(usize, Seq)>,
+    origins: Vec<(usize, Seq)>,
     /// Deleted queues that have something here.
     deleted: Vec<QueueId>,
     /// Set if segments are to be repacked.
-    packing: Option<Packing>,
+    repacking: Option<RepackGoal>,
     /// Whether this may be the last checkpoint before the store closes.
     is_last: bool,
 }
 
 /// One more than the queue's last sequence number in `file`; 0 if it has no part there.
-fn end_in(parts: &[Part], file: u8) -> Seq {
+fn end_in(parts: &[BacklogPart], file: u8) -> Seq {
     parts.iter().find(|part| part.file == file).map_or(0, |part| part.end)
 }
 
-impl FilePlan {
+impl BacklogFilePlan {
     /// Takes this file's work out of the snapshot. New messages are taken only for queues assigned to the
     /// configuration index `place`.
-    pub(crate) fn take(snapshot: &mut Snapshot, file: u8, place: Option<u8>) -> Self {
-        let mut file_plan = Self { packing: snapshot.packing, is_last: snapshot.is_last, ..Self::default() };
+    pub(crate) fn take(snapshot: &mut CheckpointSnapshot, file: u8, place: Option<u8>) -> Self {
+        let mut file_plan =
+            Self { repacking: snapshot.repacking, is_last: snapshot.is_last, ..Self::default() };
         for (at, plan) in snapshot.queues.iter_mut().enumerate() {
             let end = end_in(&plan.parts, file);
             let comes = place.is_some() && plan.place == place && !plan.entries.is_empty();
             let sweeps = if end > 0 { plan.sweeps.clone() } else { Vec::new() };
             let is_sparse = |(_, runs): &(_, Vec<_>)| end > 0 && !runs.is_empty();
-            let row = if file_plan.packing.is_some() { plan.row.clone().filter(is_sparse) } else { None };
+            let row = if file_plan.repacking.is_some() { plan.row.clone().filter(is_sparse) } else { None };
             if !comes && sweeps.is_empty() && row.is_none() {
                 continue;
             }
-            file_plan.whose.push((at, end));
+            file_plan.origins.push((at, end));
             file_plan.queues.push(QueuePlan {
                 queue: plan.queue,
                 entries: if comes { std::mem::take(&mut plan.entries) } else { Vec::new() },
                 place: None,
                 parts: Vec::new(),
                 is_unswept: false,
-                packed: Vec::new(),
+                repacked: Vec::new(),
                 is_scattered: plan.is_scattered,
                 indexed: plan.indexed.clone(),
                 row,
@@ -111,8 +112,8 @@ impl FilePlan {
 
     /// After a failure, returns the messages to the snapshot for the main file, and the sweeps to `hot` for
     /// the next checkpoint. That finds the segments of deleted queues as orphans.
-    pub(crate) fn give_back(self, snapshot: &mut Snapshot, hot: &mut Hot) {
-        for (plan, (at, _)) in self.queues.into_iter().zip(self.whose) {
+    pub(crate) fn give_back(self, snapshot: &mut CheckpointSnapshot, hot: &mut HotTier) {
+        for (plan, (at, _)) in self.queues.into_iter().zip(self.origins) {
             if !plan.sweeps.is_empty() {
                 snapshot.queues[at].is_unswept = true;
                 hot.put_back_sweeps(&plan);
@@ -128,24 +129,28 @@ impl FilePlan {
     }
 
     /// Records in the snapshot what the queues durably have in this file now.
-    pub(crate) fn note(
+    pub(crate) fn record_in_snapshot(
         self,
-        snapshot: &mut Snapshot,
+        snapshot: &mut CheckpointSnapshot,
         file: u8,
-        written: &Written,
-        packed: Vec<Option<Packed>>,
+        written: &CheckpointResult,
+        repacked: Vec<Option<RepackResult>>,
     ) {
         debug_assert!(
-            written.queues.len() == self.queues.len() && packed.len() == self.queues.len(),
+            written.queues.len() == self.queues.len() && repacked.len() == self.queues.len(),
             "I10: the main file refers only to queues that the backlog file has committed"
         );
-        let whose = self.queues.iter().zip(&self.whose).zip(written.queues.iter().zip(packed));
-        for ((plan, (at, _)), (done, packed)) in whose {
+        let results = self.queues.iter().zip(&self.origins).zip(written.queues.iter().zip(repacked));
+        for ((plan, (at, _)), (done, repacked)) in results {
             let whole = &mut snapshot.queues[*at];
-            whole.packed.extend(packed.map(|Packed { floor, runs, .. }| PackedPart { file, floor, runs }));
+            whole.repacked.extend(repacked.map(|RepackResult { floor, runs, .. }| RepackedPart {
+                file,
+                floor,
+                runs,
+            }));
             if let Some(last) = plan.entries.last() {
                 whole.parts.retain(|part| part.file != file);
-                whole.parts.push(Part { file, end: last.seq + 1 });
+                whole.parts.push(BacklogPart { file, end: last.seq + 1 });
             }
             whole.is_unswept |= done.swept.is_none();
             if done.swept.is_some() && !plan.sweeps.is_empty() {
@@ -166,11 +171,11 @@ fn next_serial(serial: u64) -> u64 {
 /// If redb fails. It is then unknown what is durable, and the main file must not refer to it.
 pub(crate) fn write_file_plan(
     file: &BacklogFile,
-    file_plan: &FilePlan,
+    file_plan: &BacklogFilePlan,
     all_parts: Option<&QueueExtents>,
-    owner: Owner,
+    owner: BacklogOwner,
     next_shared_block: u64,
-) -> Result<(Written, Vec<Option<Packed>>), StoreError> {
+) -> Result<(CheckpointResult, Vec<Option<RepackResult>>), StoreError> {
     let database = file.cold.access()?;
     file.cold.region().check_system_tables()?;
     file.cold.region().begin_commit();
@@ -178,28 +183,28 @@ pub(crate) fn write_file_plan(
     tx.set_durability(Durability::Immediate).map_err(redb_error("begin"))?;
     tx.set_quick_repair(true);
     let before = *file.meta();
-    let meta = Meta { serial: next_serial(before.serial), next_shared_block, ..before };
-    let mut written = Written { meta, ..Written::default() };
-    let mut packed = Vec::new();
+    let meta = CheckpointMeta { serial: next_serial(before.serial), next_shared_block, ..before };
+    let mut written = CheckpointResult { meta, ..CheckpointResult::default() };
+    let mut repacked = Vec::new();
     let found = file.pending_filters.take();
     let filters;
     {
-        let mut tables = Tables::open(&tx)?;
-        tables.packing = file_plan.packing;
-        tables.shares = Shares::plan(&file_plan.queues, next_shared_block);
+        let mut tables = WriteTables::open(&tx)?;
+        tables.repacking = file_plan.repacking;
+        tables.shares = SharedBlockPlan::plan(&file_plan.queues, next_shared_block);
         tables.write_shared_blocks(&mut written)?;
         if let Some(all_parts) = all_parts
             && file.removes_orphans()
         {
             tables.remove_unknown(all_parts, file.number, &mut written)?;
         }
-        for (plan, (_, end)) in file_plan.queues.iter().zip(&file_plan.whose) {
+        for (plan, (_, end)) in file_plan.queues.iter().zip(&file_plan.origins) {
             if !plan.entries.is_empty() && file.removes_orphans() {
                 tables.remove_behind(plan.queue, *end, &mut written)?;
             }
             let done = tables.write_messages(plan, &mut written)?;
             written.queues.push(done);
-            packed.push(tables.pack_queue(plan, &mut written)?);
+            repacked.push(tables.repack_queue(plan, &mut written)?);
         }
         tables.write_shares()?;
         filters = tables.write_filters(&found, file_plan.is_last, &mut written)?;
@@ -210,17 +215,17 @@ pub(crate) fn write_file_plan(
     }
     tx.commit().map_err(redb_error("commit"))?;
     found.forget(&filters);
-    Ok((written, packed))
+    Ok((written, repacked))
 }
 
-impl Tables<'_> {
+impl WriteTables<'_> {
     /// Removes orphaned segments: those beyond a known queue's end now, those of unknown queues over the next
     /// checkpoints.
     fn remove_unknown(
         &mut self,
         all_parts: &QueueExtents,
         file: u8,
-        written: &mut Written,
+        written: &mut CheckpointResult,
     ) -> Result<(), StoreError> {
         for queue in self.queues_here()? {
             match all_parts.get(&queue) {
@@ -246,13 +251,18 @@ impl Tables<'_> {
     }
 
     /// Removes the segments of the queue from `end` on.
-    fn remove_behind(&mut self, queue: QueueId, end: Seq, written: &mut Written) -> Result<(), StoreError> {
+    fn remove_behind(
+        &mut self,
+        queue: QueueId,
+        end: Seq,
+        written: &mut CheckpointResult,
+    ) -> Result<(), StoreError> {
         let from = segment_key(queue, end);
         let to = segment_key(queue, Seq::MAX);
         let mut found = Vec::new();
         for item in self.index.range(&from..=&to).map_err(redb_error("read"))? {
             let (key, raw) = item.map_err(redb_error("read"))?;
-            let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
+            let index = SegmentIndex::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
             found.push((*key.value(), index));
         }
         for (key, index) in &found {

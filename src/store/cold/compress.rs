@@ -26,13 +26,13 @@ const COMPRESSED: u8 = 1;
 /// Shorter segments stay plain.
 const PLAIN_BYTES_MIN: usize = 256;
 /// Compression must save at least a segment's size divided by this number.
-const SAVED_PART_MIN: usize = 16;
+const SAVED_MIN_DIVISOR: usize = 16;
 /// The most attempts to find the number of entries that fills a page when compressed.
 const ATTEMPTS_MAX: usize = 3;
 
 /// A guess leaves a margin of the page size divided by this number, as the next messages may compress less
 /// well.
-const MARGIN_PART: usize = 64;
+const MARGIN_DIVISOR: usize = 64;
 
 /// Compresses segments, and keeps its working memory between them.
 pub(crate) struct Compressor {
@@ -74,7 +74,7 @@ impl Compressor {
     fn fill_by_guess(&mut self, plain: &[u8], ends: &[usize]) -> Option<usize> {
         let (before, after) = self.last?;
         let target = better_page(plain.len() * after / before)?;
-        let wanted = (target - target / MARGIN_PART) * before / after;
+        let wanted = (target - target / MARGIN_DIVISOR) * before / after;
         let count = ends.partition_point(|end| *end <= wanted).max(1);
         let size = self.compress(&plain[..ends[count - 1]])?;
         // Count the page as filled if one more average entry would fill it: large entries always leave a gap.
@@ -119,7 +119,7 @@ impl Compressor {
 }
 
 fn saves_enough(plain: usize, compressed: usize) -> bool {
-    compressed <= plain - plain / SAVED_PART_MIN
+    compressed <= plain - plain / SAVED_MIN_DIVISOR
 }
 
 /// Whether `size` bytes leave at most a twentieth of the `page` empty.

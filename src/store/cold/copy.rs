@@ -1,19 +1,19 @@
 //! Copies the cold tier's tables to another file, and merges those of several files.
 
 use redb::{Database, ReadTransaction, ReadableTable};
-use tidegate_model::storage::{FROM_BACKUP_KEY, Space};
+use tidegate_model::storage::{FROM_BACKUP_KEY, RowSpace};
 use tidegate_model::{QueueId, Seq};
 
 use super::backlog_ids::{self, BacklogRecord, KNOWN_KEY, OWNER_KEY};
 use super::segment::segment_key;
 use super::{
-    BODY, DELETED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
-    decode_queue, encode_queue, redb_error,
+    BODY, CheckpointMeta, DELETED, FILTER, META, META_KEY, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE,
+    damaged, decode_queue, encode_queue, redb_error,
 };
 use crate::cold::begin_write;
 use crate::cold::read_meta;
 use crate::error::StoreError;
-use crate::hot::queue::Part;
+use crate::hot::queue::BacklogPart;
 use crate::media::layout::FIRST_EPOCH;
 
 /// Values that a copy writes in one transaction; each has at most 65,000 bytes.
@@ -50,7 +50,7 @@ pub(crate) fn copy_tables(
     copy_table!(source, target, ROW);
     let from = source.open_table(META).map_err(redb_error("open a table"))?;
     let meta = read_meta(&from)?;
-    let meta = Meta { epoch: epoch.unwrap_or(meta.epoch), ..meta };
+    let meta = CheckpointMeta { epoch: epoch.unwrap_or(meta.epoch), ..meta };
     let tx = begin_write(target)?;
     {
         let mut to = tx.open_table(META).map_err(redb_error("open a table"))?;
@@ -84,7 +84,7 @@ fn copy_messages(source: &ReadTransaction, target: &Database) -> Result<(), Stor
 pub fn add_backlog(source: &ReadTransaction, target: &Database) -> Result<(), StoreError> {
     copy_messages(source, target)?;
     let stored = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?.stored_bytes;
-    change_meta(target, |meta| Meta { stored_bytes: meta.stored_bytes + stored, ..meta })
+    change_meta(target, |meta| CheckpointMeta { stored_bytes: meta.stored_bytes + stored, ..meta })
 }
 
 /// Removes the queues' references to backlog files, after these were merged.
@@ -134,8 +134,8 @@ pub(crate) fn copy_split(
         add_backlog(from, second)?;
     }
     let meta = read_meta(&source.open_table(META).map_err(redb_error("open a table"))?)?;
-    change_meta(second, |found| Meta { stored_bytes: found.stored_bytes - row_bytes, ..found })?;
-    change_meta(own, |_| Meta { epoch: FIRST_EPOCH, stored_bytes: row_bytes, ..meta })?;
+    change_meta(second, |found| CheckpointMeta { stored_bytes: found.stored_bytes - row_bytes, ..found })?;
+    change_meta(own, |_| CheckpointMeta { epoch: FIRST_EPOCH, stored_bytes: row_bytes, ..meta })?;
     let tx = begin_write(own)?;
     {
         let from = source.open_table(QUEUE).map_err(redb_error("open a table"))?;
@@ -154,7 +154,7 @@ pub(crate) fn copy_split(
 
 /// Marks the copy as a backup, which tells a broker that opens it that the original may have a newer state.
 pub(crate) fn mark_as_backup(target: &Database) -> Result<(), StoreError> {
-    let name = [&[Space::Broker as u8], FROM_BACKUP_KEY].concat();
+    let name = [&[RowSpace::Broker as u8], FROM_BACKUP_KEY].concat();
     let tx = begin_write(target)?;
     let is_new = {
         let mut rows = tx.open_table(ROW).map_err(redb_error("open a table"))?;
@@ -162,7 +162,7 @@ pub(crate) fn mark_as_backup(target: &Database) -> Result<(), StoreError> {
     };
     tx.commit().map_err(redb_error("commit"))?;
     let added = if is_new { name.len() as u64 } else { 0 };
-    change_meta(target, |meta| Meta { stored_bytes: meta.stored_bytes + added, ..meta })
+    change_meta(target, |meta| CheckpointMeta { stored_bytes: meta.stored_bytes + added, ..meta })
 }
 
 /// A queue's row once all of its segments are in the backlog file with this number.
@@ -170,11 +170,15 @@ fn row_in_file(raw: &[u8], file: u8) -> Option<Vec<u8>> {
     let queue = decode_queue(raw)?;
     let queue_row = queue.written?;
     let runs: Vec<(Seq, Seq)> = queue.runs.iter().map(|(start, end)| (*start, *end)).collect();
-    let part = (queue.segments > 0 || !queue.parts.is_empty()).then_some(Part { file, end: queue_row.tail });
+    let part =
+        (queue.segments > 0 || !queue.parts.is_empty()).then_some(BacklogPart { file, end: queue_row.tail });
     Some(encode_queue(&queue_row, 0, &runs, part.as_slice()))
 }
 
-fn change_meta(target: &Database, change: impl FnOnce(Meta) -> Meta) -> Result<(), StoreError> {
+fn change_meta(
+    target: &Database,
+    change: impl FnOnce(CheckpointMeta) -> CheckpointMeta,
+) -> Result<(), StoreError> {
     let tx = begin_write(target)?;
     {
         let mut to = tx.open_table(META).map_err(redb_error("open a table"))?;

@@ -1,22 +1,22 @@
 //! Creates a store's file, and opens its cold tier.
 
-use super::Cold;
-use super::database::Region;
-use super::database::probe::restore_header;
+use super::ColdTier;
+use super::database::DatabaseRegion;
+use super::database::dry_run::restore_header;
 use crate::counters::Counters;
 use crate::error::StoreError;
 use crate::media::Media;
 use crate::media::layout::FIRST_EPOCH;
 use crate::media::layout::{BLOCK_BYTES, FORMAT_VERSION, Superblock, WAL_AT, WAL_BYTES_MAX, WAL_BYTES_MIN};
-use crate::media::sizes::EmptyStore;
-use crate::media::space::Space;
+use crate::media::sizes::EmptyStoreSize;
+use crate::media::space::FileSpace;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Parameters for creating and opening a store.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct FileSettings {
     /// Size of a new file's WAL.
     pub wal_bytes: u64,
     /// redb's page cache, in bytes.
@@ -37,7 +37,7 @@ pub struct Settings {
     pub defers_rows: bool,
 }
 
-impl Settings {
+impl FileSettings {
     /// The WAL's size, rounded up to whole blocks.
     ///
     /// # Errors
@@ -57,7 +57,7 @@ impl Settings {
 const COLD_BYTES_MIN: u64 = 2 << 20;
 
 /// Opens the cold tier of a store that was just made, to be filled.
-pub(crate) fn open_for_copy(media: &Arc<dyn Media>, settings: &Settings) -> Result<Cold, StoreError> {
+pub(crate) fn open_for_copy(media: &Arc<dyn Media>, settings: &FileSettings) -> Result<ColdTier, StoreError> {
     let superblock = Superblock::read(&**media)?;
     open_cold(media, &superblock, settings, &Arc::new(Counters::default()))
 }
@@ -65,9 +65,9 @@ pub(crate) fn open_for_copy(media: &Arc<dyn Media>, settings: &Settings) -> Resu
 /// Opens a backlog file, which has no WAL to replay.
 pub(crate) fn open_beside(
     media: &Arc<dyn Media>,
-    settings: &Settings,
+    settings: &FileSettings,
     counters: &Arc<Counters>,
-) -> Result<(Superblock, Cold), StoreError> {
+) -> Result<(Superblock, ColdTier), StoreError> {
     let superblock = read_afresh(&**media)?;
     restore_header(media, superblock.cold_at())?;
     Ok((superblock, open_cold(media, &superblock, settings, counters)?))
@@ -79,9 +79,9 @@ pub(crate) fn random_salt() -> u64 {
 }
 
 /// Makes an empty store on an empty medium. Everything is durable when it returns.
-pub fn create(media: &Arc<dyn Media>, settings: &Settings) -> Result<(), StoreError> {
+pub fn create(media: &Arc<dyn Media>, settings: &FileSettings) -> Result<(), StoreError> {
     let wal_bytes = settings.checked_wal_bytes()?;
-    let sizes = EmptyStore { wal_bytes, queue_bytes_max: settings.queue_bytes_max };
+    let sizes = EmptyStoreSize { wal_bytes, queue_bytes_max: settings.queue_bytes_max };
     let superblock = Superblock {
         version: FORMAT_VERSION,
         sequence: 1,
@@ -97,7 +97,7 @@ pub fn create(media: &Arc<dyn Media>, settings: &Settings) -> Result<(), StoreEr
 pub(crate) fn create_as(
     media: &Arc<dyn Media>,
     superblock: Superblock,
-    settings: &Settings,
+    settings: &FileSettings,
 ) -> Result<(), StoreError> {
     check_length(&**media, superblock.cold_at() + COLD_BYTES_MIN)?;
     let failed = "create its file";
@@ -139,17 +139,17 @@ pub(crate) fn check_length(media: &dyn Media, wanted: u64) -> Result<(), StoreEr
 pub(crate) fn open_cold(
     media: &Arc<dyn Media>,
     superblock: &Superblock,
-    settings: &Settings,
+    settings: &FileSettings,
     counters: &Arc<Counters>,
-) -> Result<Cold, StoreError> {
+) -> Result<ColdTier, StoreError> {
     let base = superblock.cold_at();
     let max = settings.disk_bytes_max;
     let reserve = settings.disk_reserve_bytes;
-    let space = Space::new(media.clone(), superblock, max, reserve);
-    let region = Region::new(media.clone(), base, space, counters.clone(), settings.pause)
+    let space = FileSpace::new(media.clone(), superblock, max, reserve);
+    let region = DatabaseRegion::new(media.clone(), base, space, counters.clone(), settings.pause)
         .map_err(StoreError::io("read its database"))?;
     let cache = usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX);
-    Cold::open(Arc::new(region), cache)
+    ColdTier::open(Arc::new(region), cache)
 }
 
 /// Reads the superblock, and evicts both tiers' headers and the WAL from the page cache, so that recovery

@@ -26,20 +26,20 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Try
 use redb::{
     Builder, CompactionMode, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
 };
-use tidegate_model::storage::{Row, Space};
+use tidegate_model::storage::{Row, RowSpace};
 use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{QueueId, Seq, Wall};
 
 use crate::error::StoreError;
-use crate::hot::queue::{HotQueue, Part, QueueRow};
+use crate::hot::queue::{BacklogPart, HotQueue, QueueRow};
 use backlog_ids::BacklogRecord;
 use database::catch_panic::{abandon, guarded};
-use database::{OffsetBackend, Region};
+use database::{DatabaseRegion, OffsetBackend};
 use segment::SegmentKey;
 
 /// Segments of messages, see [`self::segment`].
 pub(crate) const SEGMENT: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment");
-/// The [`segment::Index`] of each segment.
+/// The [`segment::SegmentIndex`] of each segment.
 pub(crate) const SEGMENT_INDEX: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_index");
 /// The filter of each segment, see [`self::filter`].
 pub(crate) const FILTER: TableDefinition<&SegmentKey, &[u8]> = TableDefinition::new("segment_filter");
@@ -66,7 +66,7 @@ const COMPACT_PASSES_MAX: u32 = 4;
 
 /// The checkpoint's row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Meta {
+pub struct CheckpointMeta {
     /// The checkpoint's number, which grows with each checkpoint.
     pub serial: u64,
     /// LSN of the checkpoint.
@@ -83,7 +83,7 @@ pub struct Meta {
     pub next_shared_block: u64,
 }
 
-impl Meta {
+impl CheckpointMeta {
     /// The stored form: varints in the order of the fields.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -123,7 +123,7 @@ pub(crate) fn encode_queue(
     queue_row: &QueueRow,
     segments: u64,
     runs: &[(Seq, Seq)],
-    parts: &[Part],
+    parts: &[BacklogPart],
 ) -> Vec<u8> {
     let mut out = Vec::new();
     let numbers =
@@ -163,7 +163,7 @@ pub(crate) fn decode_queue(mut raw: &[u8]) -> Option<HotQueue> {
         queue.runs.insert(start, start.checked_add(next()?)?);
     }
     for _ in 0..next().unwrap_or(0) {
-        queue.parts.push(Part { file: u8::try_from(next()?).ok()?, end: next()? });
+        queue.parts.push(BacklogPart { file: u8::try_from(next()?).ok()?, end: next()? });
     }
     let queue_row = QueueRow {
         floor,
@@ -179,8 +179,8 @@ pub(crate) fn decode_queue(mut raw: &[u8]) -> Option<HotQueue> {
 
 /// What is loaded into memory at opening.
 #[derive(Debug, Default)]
-pub struct Loaded {
-    pub meta: Meta,
+pub struct LoadedTables {
+    pub meta: CheckpointMeta,
     /// All queues as of the checkpoint (settled state may be ahead of it).
     pub queues: Vec<(QueueId, HotQueue)>,
     /// All rows, in order.
@@ -191,8 +191,8 @@ pub struct Loaded {
 
 /// The open database.
 #[derive(Debug)]
-pub struct Cold {
-    region: Arc<Region>,
+pub struct ColdTier {
+    region: Arc<DatabaseRegion>,
     cache_bytes: usize,
     database: RwLock<Option<Database>>,
     /// Counts checkpoints that changed or removed segments.
@@ -200,9 +200,9 @@ pub struct Cold {
 }
 
 /// Shared access to the open database.
-pub struct Access<'a>(RwLockReadGuard<'a, Option<Database>>);
+pub struct DatabaseGuard<'a>(RwLockReadGuard<'a, Option<Database>>);
 
-impl std::ops::Deref for Access<'_> {
+impl std::ops::Deref for DatabaseGuard<'_> {
     type Target = Database;
 
     fn deref(&self) -> &Database {
@@ -210,9 +210,9 @@ impl std::ops::Deref for Access<'_> {
     }
 }
 
-impl Cold {
+impl ColdTier {
     /// Opens the region's database, or makes an empty one in an empty region.
-    pub fn open(region: Arc<Region>, cache_bytes: usize) -> Result<Self, StoreError> {
+    pub fn open(region: Arc<DatabaseRegion>, cache_bytes: usize) -> Result<Self, StoreError> {
         let database = open_database(OffsetBackend(region.clone()), cache_bytes)?;
         region.count_pages();
         Ok(Self { region, cache_bytes, database: RwLock::new(Some(database)), generation: AtomicU64::new(0) })
@@ -229,7 +229,7 @@ impl Cold {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
-    pub fn region(&self) -> &Region {
+    pub fn region(&self) -> &DatabaseRegion {
         &self.region
     }
 
@@ -237,9 +237,9 @@ impl Cold {
     ///
     /// # Errors
     /// After a failed reopening.
-    pub fn access(&self) -> Result<Access<'_>, StoreError> {
+    pub fn access(&self) -> Result<DatabaseGuard<'_>, StoreError> {
         let guard = self.database.read().unwrap_or_else(PoisonError::into_inner);
-        if guard.is_some() { Ok(Access(guard)) } else { Err(closed()) }
+        if guard.is_some() { Ok(DatabaseGuard(guard)) } else { Err(closed()) }
     }
 
     /// Creates all tables.
@@ -256,7 +256,8 @@ impl Cold {
             tx.open_table(DELETED).map_err(redb_error(failed))?;
             tx.open_table(ROW).map_err(redb_error(failed))?;
             let mut meta = tx.open_table(META).map_err(redb_error(failed))?;
-            meta.insert(META_KEY, Meta::default().encode().as_slice()).map_err(redb_error(failed))?;
+            meta.insert(META_KEY, CheckpointMeta::default().encode().as_slice())
+                .map_err(redb_error(failed))?;
         }
         tx.commit().map_err(redb_error("commit"))
     }
@@ -265,15 +266,15 @@ impl Cold {
     ///
     /// # Errors
     /// If redb fails, or the row is damaged.
-    pub fn meta(&self) -> Result<Meta, StoreError> {
+    pub fn meta(&self) -> Result<CheckpointMeta, StoreError> {
         let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
         let table = tx.open_table(META).map_err(redb_error("open a table"))?;
         read_meta(&table)
     }
 
     /// Loads all queues and rows, but no message.
-    pub fn load(&self, is_wanted: impl Fn(Space) -> bool) -> Result<Loaded, StoreError> {
-        let mut loaded = Loaded { meta: self.meta()?, ..Loaded::default() };
+    pub fn load(&self, is_wanted: impl Fn(RowSpace) -> bool) -> Result<LoadedTables, StoreError> {
+        let mut loaded = LoadedTables { meta: self.meta()?, ..LoadedTables::default() };
         let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
         let table = tx.open_table(META).map_err(redb_error("open a table"))?;
         if table.get(backlog_ids::OWNER_KEY).map_err(redb_error("read"))?.is_some() {
@@ -303,13 +304,16 @@ impl Cold {
     ///
     /// # Errors
     /// As [`load`](Self::load).
-    pub(crate) fn for_each_row(&self, mut visit: impl FnMut(Space, &[u8], &[u8])) -> Result<(), StoreError> {
+    pub(crate) fn for_each_row(
+        &self,
+        mut visit: impl FnMut(RowSpace, &[u8], &[u8]),
+    ) -> Result<(), StoreError> {
         let tx = self.access()?.begin_read().map_err(redb_error("begin"))?;
         let table = tx.open_table(ROW).map_err(redb_error("open a table"))?;
         for item in table.iter().map_err(redb_error("read"))? {
             let (key, value) = item.map_err(redb_error("read"))?;
             let (&space, key) = key.value().split_first().ok_or_else(|| damaged("a row's key"))?;
-            let space = Space::from_u8(space).ok_or_else(|| damaged("a row's key"))?;
+            let space = RowSpace::from_u8(space).ok_or_else(|| damaged("a row's key"))?;
             visit(space, key, value.value());
         }
         Ok(())
@@ -363,7 +367,7 @@ impl Cold {
     /// Compacts the database in place. Page loads and checkpoints wait meanwhile, so the caller makes sure
     /// that little is stored.
     pub fn compact(&self) -> Result<(), StoreError> {
-        self.compact_held(self.database.write().unwrap_or_else(PoisonError::into_inner), 0)
+        self.compact_locked(self.database.write().unwrap_or_else(PoisonError::into_inner), 0)
     }
 
     /// As [`compact`](Self::compact), unless the database is in use; returns whether it was done. On a nearly
@@ -371,15 +375,15 @@ impl Cold {
     pub(crate) fn compact_if_idle(&self) -> Result<bool, StoreError> {
         let kept_bytes = self.region.space().kept_bytes();
         match self.database.try_write() {
-            Ok(guard) => self.compact_held(guard, kept_bytes).map(|()| true),
+            Ok(guard) => self.compact_locked(guard, kept_bytes).map(|()| true),
             Err(TryLockError::Poisoned(poisoned)) => {
-                self.compact_held(poisoned.into_inner(), kept_bytes).map(|()| true)
+                self.compact_locked(poisoned.into_inner(), kept_bytes).map(|()| true)
             }
             Err(TryLockError::WouldBlock) => Ok(false),
         }
     }
 
-    fn compact_held(
+    fn compact_locked(
         &self,
         mut guard: RwLockWriteGuard<'_, Option<Database>>,
         kept_bytes: u64,
@@ -427,7 +431,7 @@ impl Cold {
     }
 }
 
-impl Drop for Cold {
+impl Drop for ColdTier {
     fn drop(&mut self) {
         // Close the database through `shut`: redb may hit damage again. After `close` this does nothing.
         let database = self.database.get_mut().unwrap_or_else(PoisonError::into_inner).take();
@@ -457,9 +461,11 @@ pub(crate) fn begin_write(database: &Database) -> Result<redb::WriteTransaction,
 }
 
 /// Reads the checkpoint's row from [`META`].
-pub(crate) fn read_meta(table: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<Meta, StoreError> {
+pub(crate) fn read_meta(
+    table: &impl ReadableTable<&'static str, &'static [u8]>,
+) -> Result<CheckpointMeta, StoreError> {
     let meta = table.get(META_KEY).map_err(redb_error("read"))?;
-    meta.and_then(|raw| Meta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
+    meta.and_then(|raw| CheckpointMeta::decode(raw.value())).ok_or_else(|| damaged("the checkpoint's row"))
 }
 
 /// Wraps any error of redb; `what` completes "cannot ...".

@@ -7,25 +7,25 @@ use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable};
 use tidegate_model::limits::READ_CACHE_BYTES;
 use tidegate_model::memory::{PAGE_ENTRY_BYTES, ids_bytes};
-use tidegate_model::message::probe::Probe;
+use tidegate_model::message::skip_condition::SkipCondition;
 use tidegate_model::storage::PageEntry;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::{Message, QueueId, Seq};
 
 use super::filter::pending::{PendingFilter, PendingFilters};
-use super::filter::table::{SegmentQuery, wanted};
-use super::filter::{ALL, Buckets};
+use super::filter::table::{SegmentReadPlan, wanted};
+use super::filter::{ALL, BucketMask};
 use super::repack::inline;
 use super::segment::{
-    Index, SHARED_BLOCKS, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, chunk_key, segment_key,
-    split_key, unpack, unpack_buckets,
+    SHARED_BLOCKS, SegmentIndex, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, chunk_key,
+    decode_buckets, decode_segment, segment_key, split_key,
 };
 use super::shared_blocks::SharedBlockLocation;
 use super::write::decode_share;
-use super::{BODY, Cold, FILTER, SEGMENT, SEGMENT_INDEX, SHARE, damaged, redb_error};
+use super::{BODY, ColdTier, FILTER, SEGMENT, SEGMENT_INDEX, SHARE, damaged, redb_error};
 use crate::counters::{Counters, add};
 use crate::error::StoreError;
-use crate::hot::queue::Part;
+use crate::hot::queue::BacklogPart;
 
 /// The most segments in the cache.
 const SEGMENTS_CACHED_MAX: usize = 8;
@@ -58,7 +58,7 @@ pub struct ColdQuery {
     /// Settled runs from `from` on, in order.
     pub runs: Vec<(Seq, Seq)>,
     /// The queue's parts in backlog files.
-    pub parts: Vec<Part>,
+    pub parts: Vec<BacklogPart>,
     /// Whether the query only browses, and so skips messages in unavailable files.
     pub is_browse: bool,
     /// Stop after the message that reaches this many bytes.
@@ -66,7 +66,7 @@ pub struct ColdQuery {
     /// The most messages to return.
     pub messages_max: usize,
     /// A selector's condition. Messages that cannot match it may be left out.
-    pub probe: Option<Arc<Probe>>,
+    pub skip_condition: Option<Arc<SkipCondition>>,
     /// The headers that new filters are to index.
     pub indexed: Option<Arc<IndexedHeaders>>,
 }
@@ -103,9 +103,9 @@ struct CachedSegment {
     first: Seq,
     last: Seq,
     /// The buckets that are decoded.
-    buckets: Buckets,
+    buckets: BucketMask,
     /// The skip condition whose possible matches are all decoded; `None` if the whole segment is decoded.
-    probe: Option<Arc<Probe>>,
+    skip_condition: Option<Arc<SkipCondition>>,
     entries: Arc<Vec<StoredEntry>>,
     /// The memory of `entries`, in bytes.
     memory: usize,
@@ -113,8 +113,8 @@ struct CachedSegment {
 
 /// One file that is read.
 #[derive(Clone, Copy)]
-pub struct Source<'a> {
-    pub cold: &'a Cold,
+pub struct ColdSource<'a> {
+    pub cold: &'a ColdTier,
     /// Pending filters; those that are built while reading go here too.
     pub pending_filters: &'a PendingFilters,
     pub counters: &'a Counters,
@@ -127,12 +127,12 @@ pub(crate) struct FileReader {
     shared_blocks: Vec<(u64, Bytes)>,
     /// Recently read large messages by shared block number, the latest last, so that their consumers share one copy.
     large: heapless::Deque<(u64, Weak<Vec<u8>>), LARGE_CACHED_MAX>,
-    /// The [generation](super::Cold::generation) of the cached segments.
+    /// The [generation](super::ColdTier::generation) of the cached segments.
     generation: u64,
 }
 
 /// The result of looking for the next segment.
-enum Found {
+enum NextSegment {
     /// A decoded segment, and where the next one may begin.
     Segment(Arc<Vec<StoredEntry>>, Seq),
     /// The bound on filters is reached; nothing before this number matches.
@@ -142,16 +142,16 @@ enum Found {
 }
 
 /// The state of one query.
-struct Reading<'a> {
-    source: &'a Source<'a>,
+struct QueryState<'a> {
+    source: &'a ColdSource<'a>,
     database: &'a redb::Database,
-    tables: Option<Tables>,
+    tables: Option<ReadTables>,
     query: &'a ColdQuery,
     /// The sequence number before which to stop.
     until: Seq,
 }
 
-pub(crate) struct Tables {
+pub(crate) struct ReadTables {
     pub(crate) segment: ReadOnlyTable<&'static SegmentKey, &'static [u8]>,
     /// The filter table, which a store may lack.
     pub(crate) filter: Option<ReadOnlyTable<&'static SegmentKey, &'static [u8]>>,
@@ -166,7 +166,7 @@ impl FileReader {
     /// segment.
     pub(crate) fn first_from(
         &self,
-        source: &Source<'_>,
+        source: &ColdSource<'_>,
         queue: QueueId,
         next: Seq,
     ) -> Result<Option<Seq>, StoreError> {
@@ -183,7 +183,7 @@ impl FileReader {
     /// If redb fails. A damaged segment is counted and skipped.
     pub(crate) fn read(
         &mut self,
-        source: &Source<'_>,
+        source: &ColdSource<'_>,
         query: &ColdQuery,
         until: Seq,
     ) -> Result<(Vec<PageEntry>, Seq), StoreError> {
@@ -194,15 +194,15 @@ impl FileReader {
         if std::mem::replace(&mut self.generation, generation) != generation {
             self.kept.clear();
         }
-        let mut reading = Reading { source, database: &access, tables: None, query, until };
+        let mut reading = QueryState { source, database: &access, tables: None, query, until };
         let mut page = PageBuilder::default();
         let mut runs = query.runs.as_slice();
         let mut next = query.from;
         while next < until {
             let (entries, after) = match self.segment_at(&mut reading, next)? {
-                Found::Segment(entries, after) => (entries, after),
-                Found::Passed(to) => return Ok((page.entries, to.min(until))),
-                Found::End => return Ok((page.entries, until)),
+                NextSegment::Segment(entries, after) => (entries, after),
+                NextSegment::Passed(to) => return Ok((page.entries, to.min(until))),
+                NextSegment::End => return Ok((page.entries, until)),
             };
             let begin = entries.partition_point(|entry| entry.seq < next);
             for entry in &entries[begin..] {
@@ -225,16 +225,18 @@ impl FileReader {
 
     /// The segment that holds `next` or, if none does, the first one behind it that may hold something
     /// wanted.
-    fn segment_at(&mut self, reading: &mut Reading<'_>, next: Seq) -> Result<Found, StoreError> {
+    fn segment_at(&mut self, reading: &mut QueryState<'_>, next: Seq) -> Result<NextSegment, StoreError> {
         let query = reading.query;
         // Try the cache first: most pages continue in the previous page's segment, whose filter was consulted.
-        let is_for_it = |kept: &CachedSegment| {
-            kept.probe == query.probe || (query.probe.is_none() && kept.buckets == ALL)
+        let fits_query = |kept: &CachedSegment| {
+            kept.skip_condition == query.skip_condition
+                || (query.skip_condition.is_none() && kept.buckets == ALL)
         };
-        let holds = |kept: &CachedSegment| kept.first <= next && next <= kept.last && is_for_it(kept);
+        let contains_next =
+            |kept: &CachedSegment| kept.first <= next && next <= kept.last && fits_query(kept);
         // Bypass the cache for a selector's later segments: one may be cached only to build its filter.
-        let must_consult_filter = query.probe.is_some() && next > query.from;
-        if !must_consult_filter && let Some(found) = self.cached_with(query.queue, holds) {
+        let must_consult_filter = query.skip_condition.is_some() && next > query.from;
+        if !must_consult_filter && let Some(found) = self.cached_with(query.queue, contains_next) {
             return Ok(found);
         }
         let tables = open(reading.database, &mut reading.tables)?;
@@ -242,7 +244,7 @@ impl FileReader {
         for _ in 0..FILTERS_PER_PAGE_MAX {
             let found = find(&tables.index, query.queue, next)?;
             let Some((key, index)) = found.filter(|(key, _)| split_key(key).1 < reading.until) else {
-                return Ok(Found::End);
+                return Ok(NextSegment::End);
             };
             let wanted = wanted(tables, reading.source.pending_filters, query, &key, &index)?;
             if wanted.buckets != 0 {
@@ -251,24 +253,28 @@ impl FileReader {
             add(&reading.source.counters.segments_skipped, 1);
             next = index.last + 1;
         }
-        Ok(Found::Passed(next))
+        Ok(NextSegment::Passed(next))
     }
 
-    fn cached_with(&mut self, queue: QueueId, holds: impl Fn(&CachedSegment) -> bool) -> Option<Found> {
-        let at = self.kept.iter().position(|kept| kept.queue == queue && holds(kept))?;
+    fn cached_with(
+        &mut self,
+        queue: QueueId,
+        is_match: impl Fn(&CachedSegment) -> bool,
+    ) -> Option<NextSegment> {
+        let at = self.kept.iter().position(|kept| kept.queue == queue && is_match(kept))?;
         self.kept[at..].rotate_left(1);
         let kept = self.kept.last().expect("one was found");
-        Some(Found::Segment(kept.entries.clone(), kept.last + 1))
+        Some(NextSegment::Segment(kept.entries.clone(), kept.last + 1))
     }
 
     /// Decodes the wanted buckets of a segment, or takes them from the cache.
     fn segment(
         &mut self,
-        reading: &mut Reading<'_>,
+        reading: &mut QueryState<'_>,
         key: &SegmentKey,
-        index: &Index,
-        wanted: &SegmentQuery,
-    ) -> Result<Found, StoreError> {
+        index: &SegmentIndex,
+        wanted: &SegmentReadPlan,
+    ) -> Result<NextSegment, StoreError> {
         let (queue, first) = split_key(key);
         let has =
             |kept: &CachedSegment| kept.first == first && kept.buckets & wanted.buckets == wanted.buckets;
@@ -278,7 +284,7 @@ impl FileReader {
         let buckets = if wanted.needs_filter { ALL } else { wanted.buckets };
         let tables = open(reading.database, &mut reading.tables)?;
         let value = tables.segment.get(key).map_err(redb_error("read"))?;
-        let entries = value.and_then(|value| unpack_buckets(first, value.value(), buckets).ok());
+        let entries = value.and_then(|value| decode_buckets(first, value.value(), buckets).ok());
         let counters = reading.source.counters;
         let entries = Arc::new(entries.unwrap_or_else(|| {
             add(&counters.segments_damaged, 1);
@@ -293,17 +299,17 @@ impl FileReader {
         {
             reading.source.pending_filters.add(found);
         }
-        let probe = reading.query.probe.clone();
+        let skip_condition = reading.query.skip_condition.clone();
         self.keep(CachedSegment {
             queue,
             first,
             last: index.last,
             buckets,
-            probe,
+            skip_condition,
             entries: entries.clone(),
             memory: memory_of(&entries),
         });
-        Ok(Found::Segment(entries, index.last + 1))
+        Ok(NextSegment::Segment(entries, index.last + 1))
     }
 
     /// Caches a segment, and evicts the least recently used ones beyond the cache's bounds.
@@ -321,7 +327,7 @@ impl FileReader {
     /// made, and its bytes removed.
     fn body_of(
         &mut self,
-        reading: &mut Reading<'_>,
+        reading: &mut QueryState<'_>,
         entry: &StoredEntry,
     ) -> Result<Option<Message>, StoreError> {
         let database = reading.database;
@@ -337,7 +343,7 @@ impl FileReader {
     fn stored_body(
         &mut self,
         database: &redb::Database,
-        tables: &mut Option<Tables>,
+        tables: &mut Option<ReadTables>,
         queue: QueueId,
         entry: &StoredEntry,
     ) -> Result<Option<Message>, StoreError> {
@@ -351,7 +357,7 @@ impl FileReader {
                 self.large_body(database, tables, place)
             }
             StoredBody::Shared(place) => {
-                let shared_block = self.pack(database, tables, place)?;
+                let shared_block = self.read_shared_block(database, tables, place)?;
                 let end = u64::from(place.at) + u64::from(place.len);
                 let Some(shared_block) = shared_block.filter(|shared_block| end <= shared_block.len() as u64)
                 else {
@@ -370,7 +376,7 @@ impl FileReader {
     fn large_body(
         &mut self,
         database: &redb::Database,
-        tables: &mut Option<Tables>,
+        tables: &mut Option<ReadTables>,
         place: &SharedBlockLocation,
     ) -> Result<Option<Message>, StoreError> {
         let known = self.large.iter().find(|(shared_block, _)| *shared_block == place.shared_block);
@@ -397,10 +403,10 @@ impl FileReader {
         Ok(Message::decode(&Bytes::from_owner(Owner(record))).ok())
     }
 
-    fn pack(
+    fn read_shared_block(
         &mut self,
         database: &redb::Database,
-        tables: &mut Option<Tables>,
+        tables: &mut Option<ReadTables>,
         place: &SharedBlockLocation,
     ) -> Result<Option<Bytes>, StoreError> {
         if let Some(at) = self.shared_blocks.iter().position(|(id, _)| *id == place.shared_block) {
@@ -422,26 +428,26 @@ impl FileReader {
 }
 
 /// One commit of a file, read apart from the loader.
-pub(crate) struct Snapshot<'a> {
+pub(crate) struct CommitReader<'a> {
     database: &'a redb::Database,
-    tables: Option<Tables>,
+    tables: Option<ReadTables>,
     reader: FileReader,
 }
 
-impl<'a> Snapshot<'a> {
+impl<'a> CommitReader<'a> {
     pub(crate) fn of(database: &'a redb::Database) -> Result<Self, StoreError> {
         let mut tables = None;
         open(database, &mut tables)?;
         Ok(Self { database, tables, reader: FileReader::default() })
     }
 
-    pub(crate) fn tables(&mut self) -> Result<&Tables, StoreError> {
+    pub(crate) fn tables(&mut self) -> Result<&ReadTables, StoreError> {
         open(self.database, &mut self.tables)
     }
 
     pub(crate) fn entries(&mut self, key: &SegmentKey) -> Result<Vec<StoredEntry>, StoreError> {
         let value = self.tables()?.segment.get(key).map_err(redb_error("read"))?;
-        Ok(unpack(split_key(key).1, value.ok_or_else(|| damaged("a segment"))?.value())?)
+        Ok(decode_segment(split_key(key).1, value.ok_or_else(|| damaged("a segment"))?.value())?)
     }
 
     /// `None` if the message's bytes are missing, or do not decode.
@@ -473,10 +479,13 @@ impl AsRef<[u8]> for Owner {
     }
 }
 
-fn open<'a>(database: &redb::Database, tables: &'a mut Option<Tables>) -> Result<&'a Tables, StoreError> {
+fn open<'a>(
+    database: &redb::Database,
+    tables: &'a mut Option<ReadTables>,
+) -> Result<&'a ReadTables, StoreError> {
     if tables.is_none() {
         let tx = database.begin_read().map_err(redb_error("begin"))?;
-        *tables = Some(Tables {
+        *tables = Some(ReadTables {
             segment: tx.open_table(SEGMENT).map_err(redb_error("open a table"))?,
             filter: tx.open_table(FILTER).ok(),
             index: tx.open_table(SEGMENT_INDEX).map_err(redb_error("open a table"))?,
@@ -493,13 +502,13 @@ pub(crate) fn find(
     table: &impl ReadableTable<&'static SegmentKey, &'static [u8]>,
     queue: QueueId,
     next: Seq,
-) -> Result<Option<(SegmentKey, Index)>, StoreError> {
+) -> Result<Option<(SegmentKey, SegmentIndex)>, StoreError> {
     let here = segment_key(queue, next);
     let start = segment_key(queue, 0);
     let before = table.range(&start..=&here).map_err(redb_error("read"))?.next_back();
     if let Some(item) = before {
         let (key, raw) = item.map_err(redb_error("read"))?;
-        let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
+        let index = SegmentIndex::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
         if index.last >= next {
             return Ok(Some((*key.value(), index)));
         }
@@ -508,7 +517,7 @@ pub(crate) fn find(
     match table.range(&here..=&end).map_err(redb_error("read"))?.next() {
         Some(item) => {
             let (key, raw) = item.map_err(redb_error("read"))?;
-            let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
+            let index = SegmentIndex::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
             Ok(Some((*key.value(), index)))
         }
         None => Ok(None),
@@ -531,7 +540,7 @@ pub(crate) fn is_settled(runs: &mut &[(Seq, Seq)], seq: Seq) -> bool {
 
 /// The `len` bytes in the chunks of one large message or shared block; `None` when they are not there.
 fn read_chunks(
-    tables: &Tables,
+    tables: &ReadTables,
     queue: QueueId,
     number: u64,
     len: u64,

@@ -19,20 +19,20 @@ use tidegate_model::{Message, QueueId, Seq};
 
 use super::read::{find, is_settled};
 use super::segment::{
-    Index, SEGMENT_MESSAGES_MAX, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, segment_key,
-    split_key, unpack,
+    SEGMENT_MESSAGES_MAX, SegmentIndex, SegmentKey, StoredBody, StoredEntry, VALUE_BYTES_MAX, decode_segment,
+    segment_key, split_key,
 };
-use super::shared_blocks::Shares;
-use super::write::{Tables, Written, decode_share, encode_share};
+use super::shared_blocks::SharedBlockPlan;
+use super::write::{CheckpointResult, WriteTables, decode_share, encode_share};
 use super::{damaged, redb_error};
 use crate::error::StoreError;
-use crate::hot::{PackedQueue, Packing, QueuePlan};
+use crate::hot::{QueuePlan, RepackGoal, RepackedQueue};
 
 /// Segments that one checkpoint repacks.
 const SEGMENTS_MAX: u64 = 512;
 
 /// The result of repacking a queue.
-pub(crate) struct Packed {
+pub(crate) struct RepackResult {
     /// All messages below this sequence number are settled.
     pub floor: Seq,
     /// Runs that are still to be remembered.
@@ -46,7 +46,7 @@ pub(crate) struct Packed {
 /// A segment in whose range settled runs lie.
 struct SparseSegment {
     key: SegmentKey,
-    index: Index,
+    index: SegmentIndex,
     /// The indexes, in the queue's list, of the settled runs that overlap the segment.
     runs: Range<usize>,
     is_half_empty: bool,
@@ -70,22 +70,23 @@ struct Repack {
     removed: u64,
 }
 
-impl Tables<'_> {
+impl WriteTables<'_> {
     /// Repacks segments of the queue, if the checkpoint has repacking left to do. The queue's new segments
     /// must be written first.
-    pub(crate) fn pack_queue(
+    pub(crate) fn repack_queue(
         &mut self,
         plan: &QueuePlan,
-        written: &mut Written,
-    ) -> Result<Option<Packed>, StoreError> {
+        written: &mut CheckpointResult,
+    ) -> Result<Option<RepackResult>, StoreError> {
         let Some((queue_row, runs)) = &plan.row else { return Ok(None) };
-        let Some(packing) = self.packing.filter(|packing| packing.excess > 0 && !runs.is_empty()) else {
+        let Some(repacking) = self.repacking.filter(|repacking| repacking.excess > 0 && !runs.is_empty())
+        else {
             return Ok(None);
         };
         // Find where this checkpoint's new segments begin: they have no settled message, and are not repacked.
         let fresh = plan.entries.first().map_or(Seq::MAX, |entry| entry.seq);
         let sparse = self.sparse_segments(plan.queue, runs, fresh)?;
-        let chosen = choose(&sparse, packing, SEGMENTS_MAX.saturating_sub(written.packed_segments));
+        let chosen = choose(&sparse, repacking, SEGMENTS_MAX.saturating_sub(written.repacked_segments));
         let mut stay: Vec<bool> = runs.iter().map(|run| plan.is_needed_elsewhere(run)).collect();
         let mut repack = Repack::new(plan, queue_row.floor);
         for (segment, is_chosen) in sparse.iter().zip(chosen) {
@@ -108,10 +109,11 @@ impl Tables<'_> {
         let mut runs = plain(kept);
         let forgotten = plain(forgotten);
         runs.retain(|(start, _)| *start > floor);
-        self.packing = Some(Packing { excess: packing.excess.saturating_sub(forgotten.len()), ..packing });
-        written.packed_segments += repack.removed;
-        written.packed.push(PackedQueue { queue: plan.queue, floor, forgotten });
-        Ok(Some(Packed { floor, runs, added: repack.added, removed: repack.removed }))
+        self.repacking =
+            Some(RepackGoal { excess: repacking.excess.saturating_sub(forgotten.len()), ..repacking });
+        written.repacked_segments += repack.removed;
+        written.repacked.push(RepackedQueue { queue: plan.queue, floor, forgotten });
+        Ok(Some(RepackResult { floor, runs, added: repack.added, removed: repack.removed }))
     }
 
     /// The segments below `fresh` in whose ranges some of the runs lie, in order.
@@ -151,12 +153,12 @@ impl Tables<'_> {
         repack: &mut Repack,
         segment: &SparseSegment,
         mut runs: &[(Seq, Seq)],
-        written: &mut Written,
+        written: &mut CheckpointResult,
     ) -> Result<bool, StoreError> {
         let SparseSegment { key, index, .. } = segment;
         let (queue, first) = split_key(key);
         let value = self.segment.get(key).map_err(redb_error("read"))?;
-        let Some(entries) = value.and_then(|value| unpack(first, value.value()).ok()) else {
+        let Some(entries) = value.and_then(|value| decode_segment(first, value.value()).ok()) else {
             return Ok(false);
         };
         let (settled, live): (Vec<_>, Vec<_>) = entries
@@ -191,7 +193,7 @@ impl Tables<'_> {
         Ok(self.index.range(&from..&to).map_err(redb_error("read"))?.next().is_some())
     }
 
-    fn write_rest(&mut self, repack: &mut Repack, written: &mut Written) -> Result<(), StoreError> {
+    fn write_rest(&mut self, repack: &mut Repack, written: &mut CheckpointResult) -> Result<(), StoreError> {
         while !repack.entries.is_empty() {
             self.write_one(repack, written)?;
         }
@@ -200,12 +202,12 @@ impl Tables<'_> {
     }
 
     /// Writes a segment of the first entries.
-    fn write_one(&mut self, repack: &mut Repack, written: &mut Written) -> Result<(), StoreError> {
-        let mut packer = std::mem::take(&mut self.packer);
+    fn write_one(&mut self, repack: &mut Repack, written: &mut CheckpointResult) -> Result<(), StoreError> {
+        let mut builder = std::mem::take(&mut self.builder);
         let key = segment_key(repack.queue, repack.entries[0].seq);
-        let (count, index, value) = packer.pack(&repack.entries, &Shares::default());
+        let (count, index, value) = builder.build(&repack.entries, &SharedBlockPlan::default());
         self.insert_segment(&key, &index, value, &mut written.meta)?;
-        self.packer = packer;
+        self.builder = builder;
         for shared_block in &index.shared_blocks {
             self.retain_shared_block(*shared_block)?;
         }
@@ -252,7 +254,7 @@ impl Repack {
         }
     }
 
-    fn take(&mut self, live: Vec<StoredEntry>, index: &Index) {
+    fn take(&mut self, live: Vec<StoredEntry>, index: &SegmentIndex) {
         self.bytes += live.iter().map(weight).sum::<usize>();
         self.entries.extend(live);
         self.end = index.last + 1;
@@ -286,15 +288,15 @@ fn weight(entry: &StoredEntry) -> usize {
 }
 
 /// Chooses the segments to repack: those with most runs, until the excess is gone.
-fn choose(sparse: &[SparseSegment], packing: Packing, most: u64) -> Vec<bool> {
+fn choose(sparse: &[SparseSegment], repacking: RepackGoal, most: u64) -> Vec<bool> {
     let runs = |at: &usize| sparse[*at].runs.len();
     let mut order: Vec<usize> =
-        (0..sparse.len()).filter(|at| packing.full_too || sparse[*at].is_half_empty).collect();
+        (0..sparse.len()).filter(|at| repacking.full_too || sparse[*at].is_half_empty).collect();
     order.sort_by_key(|at| Reverse(runs(at)));
     let mut chosen = vec![false; sparse.len()];
     let mut sum = 0;
     for at in order.into_iter().take(usize::try_from(most).unwrap_or(usize::MAX)) {
-        if sum >= packing.excess {
+        if sum >= repacking.excess {
             break;
         }
         sum += runs(&at);

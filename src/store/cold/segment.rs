@@ -22,8 +22,8 @@ use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{DeliveryOptions, Message, QueueId, Seq};
 
 use super::compress::{Compressor, plain};
-use super::filter::{ALL, BUCKET_MESSAGES, Buckets};
-use super::shared_blocks::{SharedBlockLocation, Shares};
+use super::filter::{ALL, BUCKET_MESSAGES, BucketMask};
+use super::shared_blocks::{SharedBlockLocation, SharedBlockPlan};
 use crate::hot::CheckpointEntry;
 use crate::media::layout::{le32, le64};
 
@@ -67,7 +67,7 @@ pub(crate) fn chunk_key(queue: QueueId, seq: Seq, chunk: u32) -> [u8; 16] {
 
 /// The summary of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Index {
+pub struct SegmentIndex {
     /// The sequence number of the segment's last message.
     pub last: Seq,
     pub count: u32,
@@ -85,17 +85,17 @@ pub struct Index {
 pub(crate) const INDEX_BYTES: usize = 32;
 
 /// A message on its way into a segment.
-pub(crate) trait Packable {
+pub(crate) trait SegmentEntry {
     fn seq(&self) -> Seq;
     fn options(&self) -> &DeliveryOptions;
     /// How a segment stores the message.
-    fn body(&self, shares: &Shares) -> Body<'_>;
+    fn body(&self, shares: &SharedBlockPlan) -> SegmentBody<'_>;
     /// A lower bound on the message's expiry time, in milliseconds; `u64::MAX` if it never expires.
     fn expires(&self) -> u64;
 }
 
 /// How a segment stores a message.
-pub enum Body<'a> {
+pub enum SegmentBody<'a> {
     /// The whole message is in the segment.
     Inline(&'a Message),
     /// The segment has only the message's length; the bytes are in chunk rows.
@@ -108,7 +108,7 @@ fn expiry(message: &Message) -> u64 {
     message.expires().map_or(u64::MAX, |wall| wall.0)
 }
 
-impl Packable for CheckpointEntry {
+impl SegmentEntry for CheckpointEntry {
     fn seq(&self) -> Seq {
         self.seq
     }
@@ -117,13 +117,13 @@ impl Packable for CheckpointEntry {
         &self.options
     }
 
-    fn body(&self, shares: &Shares) -> Body<'_> {
+    fn body(&self, shares: &SharedBlockPlan) -> SegmentBody<'_> {
         match shares.place(&self.message) {
-            Some(place) => Body::Shared(place),
+            Some(place) => SegmentBody::Shared(place),
             None if self.message.size() as usize > INLINE_BYTES_MAX => {
-                Body::Chunked(u64::from(self.message.size()))
+                SegmentBody::Chunked(u64::from(self.message.size()))
             }
-            None => Body::Inline(&self.message),
+            None => SegmentBody::Inline(&self.message),
         }
     }
 
@@ -132,7 +132,7 @@ impl Packable for CheckpointEntry {
     }
 }
 
-impl Packable for StoredEntry {
+impl SegmentEntry for StoredEntry {
     fn seq(&self) -> Seq {
         self.seq
     }
@@ -141,11 +141,11 @@ impl Packable for StoredEntry {
         &self.options
     }
 
-    fn body(&self, _: &Shares) -> Body<'_> {
+    fn body(&self, _: &SharedBlockPlan) -> SegmentBody<'_> {
         match &self.body {
-            StoredBody::Inline(message) => Body::Inline(message),
-            StoredBody::Chunked(len) => Body::Chunked(*len),
-            StoredBody::Shared(place) => Body::Shared(*place),
+            StoredBody::Inline(message) => SegmentBody::Inline(message),
+            StoredBody::Chunked(len) => SegmentBody::Chunked(*len),
+            StoredBody::Shared(place) => SegmentBody::Shared(*place),
         }
     }
 
@@ -158,7 +158,7 @@ impl Packable for StoredEntry {
     }
 }
 
-impl Index {
+impl SegmentIndex {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(INDEX_BYTES + 2 * self.shared_blocks.len());
         out.extend_from_slice(&self.last.to_le_bytes());
@@ -196,17 +196,21 @@ impl Index {
 
 /// Makes segments; keeps its working memory between them.
 #[derive(Default)]
-pub(crate) struct Packer {
+pub(crate) struct SegmentBuilder {
     plain: Vec<u8>,
     /// Where each entry of `plain` ends.
     ends: Vec<usize>,
     compressor: Compressor,
 }
 
-impl Packer {
+impl SegmentBuilder {
     /// Builds a segment from the front of `entries`, which is not empty. Returns the number of entries taken,
     /// the index and the value.
-    pub(crate) fn pack(&mut self, entries: &[impl Packable], shares: &Shares) -> (usize, Index, &[u8]) {
+    pub(crate) fn build(
+        &mut self,
+        entries: &[impl SegmentEntry],
+        shares: &SharedBlockPlan,
+    ) -> (usize, SegmentIndex, &[u8]) {
         self.put_entries(entries, shares);
         let Self { plain, ends, compressor } = self;
         let (count, value) = match compressor.fill(plain, ends) {
@@ -222,7 +226,7 @@ impl Packer {
     }
 
     /// Encodes as many entries into `plain` as fit into the largest segment.
-    fn put_entries(&mut self, entries: &[impl Packable], shares: &Shares) {
+    fn put_entries(&mut self, entries: &[impl SegmentEntry], shares: &SharedBlockPlan) {
         self.plain.clear();
         self.ends.clear();
         let mut expected = entries[0].seq();
@@ -241,10 +245,10 @@ impl Packer {
 }
 
 /// The index of a segment of these entries whose value has `len` bytes.
-pub(crate) fn index_of(entries: &[impl Packable], shares: &Shares, len: usize) -> Index {
+pub(crate) fn index_of(entries: &[impl SegmentEntry], shares: &SharedBlockPlan, len: usize) -> SegmentIndex {
     let last = entries[entries.len() - 1].seq();
     let count = u32::try_from(entries.len()).expect("a segment's messages are bounded");
-    let mut index = Index {
+    let mut index = SegmentIndex {
         last,
         count,
         chunked: 0,
@@ -255,9 +259,9 @@ pub(crate) fn index_of(entries: &[impl Packable], shares: &Shares, len: usize) -
     for entry in entries {
         index.min_expiry = index.min_expiry.min(entry.expires());
         match entry.body(shares) {
-            Body::Inline(_) => {}
-            Body::Shared(place) => index.shared_blocks.push(place.shared_block),
-            Body::Chunked(len) => {
+            SegmentBody::Inline(_) => {}
+            SegmentBody::Shared(place) => index.shared_blocks.push(place.shared_block),
+            SegmentBody::Chunked(len) => {
                 index.chunked += 1;
                 index.stored += len;
             }
@@ -268,16 +272,16 @@ pub(crate) fn index_of(entries: &[impl Packable], shares: &Shares, len: usize) -
     index
 }
 
-fn put_body(body: &Body<'_>, out: &mut Vec<u8>) {
+fn put_body(body: &SegmentBody<'_>, out: &mut Vec<u8>) {
     match body {
-        Body::Shared(place) => {
+        SegmentBody::Shared(place) => {
             out.push(SHARED_WORD);
             for number in [place.shared_block, u64::from(place.at), u64::from(place.len)] {
                 put_varint(out, number);
             }
         }
-        Body::Chunked(len) => put_varint(out, len << 1 | 1),
-        Body::Inline(message) => {
+        SegmentBody::Chunked(len) => put_varint(out, len << 1 | 1),
+        SegmentBody::Inline(message) => {
             put_varint(out, u64::from(message.size()) << 1);
             message.encode(out);
         }
@@ -322,18 +326,18 @@ pub struct StoredEntry {
 ///
 /// # Errors
 /// [`BadRecord`] when the value is no segment.
-pub fn unpack(first: Seq, value: &[u8]) -> Result<Vec<StoredEntry>, BadRecord> {
-    unpack_buckets(first, value, ALL)
+pub fn decode_segment(first: Seq, value: &[u8]) -> Result<Vec<StoredEntry>, BadRecord> {
+    decode_buckets(first, value, ALL)
 }
 
-/// As [`unpack`], but decodes only the messages in `buckets`.
+/// As [`decode_segment`], but decodes only the messages in `buckets`.
 ///
 /// # Errors
-/// As [`unpack`].
-pub(crate) fn unpack_buckets(
+/// As [`decode_segment`].
+pub(crate) fn decode_buckets(
     first: Seq,
     value: &[u8],
-    buckets: Buckets,
+    buckets: BucketMask,
 ) -> Result<Vec<StoredEntry>, BadRecord> {
     let value = plain(value)?;
     let mut entries = Vec::new();

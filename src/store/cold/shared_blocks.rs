@@ -45,7 +45,7 @@ impl SharedBlock {
 
 /// The shared blocks that one checkpoint writes, and the location of each shared message in them.
 #[derive(Debug, Default)]
-pub(crate) struct Shares {
+pub(crate) struct SharedBlockPlan {
     places: HashMap<usize, SharedBlockLocation>,
     shared_blocks: Vec<SharedBlock>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Shares {
 /// Indexes of queues in the snapshot, ascending.
 type QueueSet = SmallVec<[u32; 8]>;
 
-impl Shares {
+impl SharedBlockPlan {
     /// Finds the messages that several of the queues want. Shared blocks are numbered from `next` on.
     pub(crate) fn plan(queues: &[QueuePlan], next: u64) -> Self {
         let mut shares = Self::default();
@@ -161,7 +161,7 @@ mod tests {
             place: None,
             parts: vec![],
             is_unswept: false,
-            packed: vec![],
+            repacked: vec![],
             is_scattered: false,
             indexed: None,
             row: None,
@@ -176,7 +176,7 @@ mod tests {
         let all: Vec<Message> = (0..40).map(|n| numbered(n, 1000)).collect();
         let pick = |one_in: usize| all.iter().step_by(one_in).collect::<Vec<_>>();
         let queues = [queue_plan(1, &pick(1)), queue_plan(2, &pick(2)), queue_plan(3, &pick(4))];
-        let shares = Shares::plan(&queues, 7);
+        let shares = SharedBlockPlan::plan(&queues, 7);
         let shared_blocks: Vec<_> = shares
             .shared_blocks()
             .iter()
@@ -199,12 +199,12 @@ mod tests {
         let small = numbered(1, 100);
         let large = numbered(2, 100_000);
         let queues = [queue_plan(1, &[&small, &large]), queue_plan(2, &[&large]), queue_plan(3, &[&small])];
-        let shares = Shares::plan(&queues, 1);
+        let shares = SharedBlockPlan::plan(&queues, 1);
         assert_eq!(shares.place(&small), None);
         assert_eq!(
             shares.place(&large),
             Some(SharedBlockLocation { shared_block: 1, at: 0, len: large.size() })
         );
-        assert!(Shares::plan(&queues[..1], 1).shared_blocks().is_empty());
+        assert!(SharedBlockPlan::plan(&queues[..1], 1).shared_blocks().is_empty());
     }
 }

@@ -5,7 +5,7 @@
 //! and memory by the number of queues and rows at most, never by the number of messages: what it would have
 //! to rewrite, it lets the reader understand instead. `tests/data` holds a file of each format.
 
-use super::{Cold, SHARE, redb_error};
+use super::{ColdTier, SHARE, redb_error};
 use crate::cold::begin_write;
 use crate::error::StoreError;
 use crate::media::layout::FORMAT_VERSION;
@@ -16,7 +16,7 @@ type Step = fn(&redb::WriteTransaction) -> Result<(), StoreError>;
 const STEPS: [Step; FORMAT_VERSION as usize - 1] = [add_shared_blocks, allow_compressed_segments];
 
 /// Runs all steps from the format `found` on; the caller then writes the superblock.
-pub fn run(cold: &Cold, found: u32) -> Result<(), StoreError> {
+pub fn run(cold: &ColdTier, found: u32) -> Result<(), StoreError> {
     for (step, from) in STEPS.iter().zip(1u32..).skip_while(|(_, from)| *from < found) {
         tracing::info!(from, to = from + 1, "upgrading the store's format");
         let database = cold.access()?;

@@ -3,33 +3,35 @@
 
 use hashbrown::HashMap;
 use redb::{Durability, ReadableTable, Table, WriteTransaction};
-use tidegate_model::storage::Space as RowSpace;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{Message, QueueId, Seq};
 
 use super::backlog_ids::KNOWN_KEY;
 use super::filter::pending::{LentFilters, PendingFilter};
 use super::segment::{
-    INLINE_BYTES_MAX, Index, Packer, SHARED_BLOCKS, SegmentKey, VALUE_BYTES_MAX, chunk_key, segment_key,
-    split_key,
+    INLINE_BYTES_MAX, SHARED_BLOCKS, SegmentBuilder, SegmentIndex, SegmentKey, VALUE_BYTES_MAX, chunk_key,
+    segment_key, split_key,
 };
-use super::shared_blocks::Shares;
+use super::shared_blocks::SharedBlockPlan;
 use super::{
-    BODY, Cold, DELETED, FILTER, META, META_KEY, Meta, QUEUE, ROW, SEGMENT, SEGMENT_INDEX, SHARE, damaged,
-    encode_queue, redb_error,
+    BODY, CheckpointMeta, ColdTier, DELETED, FILTER, META, META_KEY, QUEUE, ROW, SEGMENT, SEGMENT_INDEX,
+    SHARE, damaged, encode_queue, redb_error,
 };
 use crate::error::StoreError;
 use crate::hot::large_rows::is_much_shorter;
 use crate::hot::queue::QueueRow;
-use crate::hot::{CheckpointEntry, Hot, PackedQueue, Packing, QueuePlan, Snapshot, WrittenQueue};
-use crate::media::space::Space;
+use crate::hot::{
+    CheckpointEntry, CheckpointSnapshot, HotTier, QueuePlan, RepackGoal, RepackedQueue, WrittenQueue,
+};
+use crate::media::space::FileSpace;
 
 /// Segments that one checkpoint removes at most; the rest is left for the next one.
 pub(crate) const SWEEP_SEGMENTS_MAX: usize = 2048;
 
 /// The result of a checkpoint.
 #[derive(Debug, Default)]
-pub struct Written {
+pub struct CheckpointResult {
     /// The result for each queue of the snapshot.
     pub queues: Vec<WrittenQueue>,
     /// Whether settled segments are left for another checkpoint to remove.
@@ -41,27 +43,27 @@ pub struct Written {
     /// Shared blocks written.
     pub shared_blocks: u64,
     /// Queues that were repacked.
-    pub packed: Vec<PackedQueue>,
+    pub repacked: Vec<RepackedQueue>,
     /// Segments that were repacked.
-    pub packed_segments: u64,
+    pub repacked_segments: u64,
     /// Whether repacking has left half-empty segments for another checkpoint.
     pub has_skipped: bool,
     /// Bytes of filters written.
     pub filter_bytes: u64,
-    pub meta: Meta,
+    pub meta: CheckpointMeta,
 }
 
-impl Written {
+impl CheckpointResult {
     /// Records the work that this leaves for another checkpoint. `space` must have the new page count.
-    pub(crate) fn note_follow_up(&self, space: &Space, hot: &mut Hot) {
-        if self.removed > 0 || self.packed_segments > 0 {
-            space.note_removal();
+    pub(crate) fn record_follow_up(&self, space: &FileSpace, hot: &mut HotTier) {
+        if self.removed > 0 || self.repacked_segments > 0 {
+            space.record_removal();
         }
         if self.has_skipped {
-            hot.leftovers.note_skipped();
+            hot.leftovers.record_skipped();
         }
-        if self.packed_segments > 0 {
-            hot.leftovers.note_repacked();
+        if self.repacked_segments > 0 {
+            hot.leftovers.record_repacked();
         }
     }
 }
@@ -71,11 +73,11 @@ impl Written {
 /// # Errors
 /// If redb fails. It is then unknown whether the checkpoint is durable.
 pub(crate) fn write_checkpoint(
-    cold: &Cold,
-    before: &Meta,
-    snapshot: &Snapshot,
+    cold: &ColdTier,
+    before: &CheckpointMeta,
+    snapshot: &CheckpointSnapshot,
     found: &LentFilters<'_>,
-) -> Result<Written, StoreError> {
+) -> Result<CheckpointResult, StoreError> {
     debug_assert!(snapshot.point.lsn >= before.lsn, "a checkpoint never stands before the previous one");
     let database = cold.access()?;
     cold.region().check_system_tables()?;
@@ -83,7 +85,7 @@ pub(crate) fn write_checkpoint(
     let mut tx = database.begin_write().map_err(redb_error("begin"))?;
     tx.set_durability(Durability::Immediate).map_err(redb_error("begin"))?;
     tx.set_quick_repair(true);
-    let meta = Meta {
+    let meta = CheckpointMeta {
         serial: before.serial + 1,
         lsn: snapshot.point.lsn,
         epoch: snapshot.point.epoch,
@@ -92,12 +94,12 @@ pub(crate) fn write_checkpoint(
         stored_bytes: before.stored_bytes,
         next_shared_block: before.next_shared_block,
     };
-    let mut written = Written { meta, ..Written::default() };
+    let mut written = CheckpointResult { meta, ..CheckpointResult::default() };
     let filters;
     {
-        let mut tables = Tables::open(&tx)?;
-        tables.packing = snapshot.packing;
-        tables.shares = Shares::plan(&snapshot.queues, written.meta.next_shared_block);
+        let mut tables = WriteTables::open(&tx)?;
+        tables.repacking = snapshot.repacking;
+        tables.shares = SharedBlockPlan::plan(&snapshot.queues, written.meta.next_shared_block);
         tables.write_shared_blocks(&mut written)?;
         for plan in &snapshot.queues {
             let done = tables.write_queue(plan, &mut written)?;
@@ -125,7 +127,7 @@ pub(crate) fn write_checkpoint(
 }
 
 /// The tables of one checkpoint's transaction.
-pub(crate) struct Tables<'tx> {
+pub(crate) struct WriteTables<'tx> {
     pub(crate) segment: Table<'tx, &'static SegmentKey, &'static [u8]>,
     pub(crate) filter: Table<'tx, &'static SegmentKey, &'static [u8]>,
     pub(crate) index: Table<'tx, &'static SegmentKey, &'static [u8]>,
@@ -134,19 +136,19 @@ pub(crate) struct Tables<'tx> {
     queue: Table<'tx, u32, &'static [u8]>,
     pub(crate) deleted: Table<'tx, u32, ()>,
     row: Table<'tx, &'static [u8], &'static [u8]>,
-    pub(crate) shares: Shares,
+    pub(crate) shares: SharedBlockPlan,
     /// Segments that refer to each new shared block.
     references: HashMap<u64, u64>,
-    pub(crate) packer: Packer,
+    pub(crate) builder: SegmentBuilder,
     /// Filters of new segments.
-    pub(crate) made: Vec<PendingFilter>,
+    pub(crate) new_filters: Vec<PendingFilter>,
     buffer: Vec<u8>,
     sweeps_left: usize,
     /// The remaining repacking work.
-    pub(crate) packing: Option<Packing>,
+    pub(crate) repacking: Option<RepackGoal>,
 }
 
-impl<'tx> Tables<'tx> {
+impl<'tx> WriteTables<'tx> {
     pub(crate) fn open(tx: &'tx WriteTransaction) -> Result<Self, StoreError> {
         let failed = "open a table";
         Ok(Self {
@@ -158,24 +160,28 @@ impl<'tx> Tables<'tx> {
             queue: tx.open_table(QUEUE).map_err(redb_error(failed))?,
             deleted: tx.open_table(DELETED).map_err(redb_error(failed))?,
             row: tx.open_table(ROW).map_err(redb_error(failed))?,
-            shares: Shares::default(),
+            shares: SharedBlockPlan::default(),
             references: HashMap::new(),
-            packer: Packer::default(),
-            made: Vec::new(),
+            builder: SegmentBuilder::default(),
+            new_filters: Vec::new(),
             buffer: Vec::new(),
             sweeps_left: SWEEP_SEGMENTS_MAX,
-            packing: None,
+            repacking: None,
         })
     }
 
-    fn write_queue(&mut self, plan: &QueuePlan, written: &mut Written) -> Result<WrittenQueue, StoreError> {
+    fn write_queue(
+        &mut self,
+        plan: &QueuePlan,
+        written: &mut CheckpointResult,
+    ) -> Result<WrittenQueue, StoreError> {
         let mut done = self.write_messages(plan, written)?;
         if let Some((queue_row, runs)) = &plan.row {
-            let row = match self.pack_queue(plan, written)? {
-                Some(packed) => {
-                    done.segments = (done.segments + packed.added).saturating_sub(packed.removed);
-                    let queue_row = QueueRow { floor: packed.floor, ..*queue_row };
-                    encode_queue(&queue_row, done.segments, &packed.runs, &plan.parts)
+            let row = match self.repack_queue(plan, written)? {
+                Some(repacked) => {
+                    done.segments = (done.segments + repacked.added).saturating_sub(repacked.removed);
+                    let queue_row = QueueRow { floor: repacked.floor, ..*queue_row };
+                    encode_queue(&queue_row, done.segments, &repacked.runs, &plan.parts)
                 }
                 None => encode_queue(queue_row, done.segments, runs, &plan.parts),
             };
@@ -188,7 +194,7 @@ impl<'tx> Tables<'tx> {
     pub(crate) fn write_messages(
         &mut self,
         plan: &QueuePlan,
-        written: &mut Written,
+        written: &mut CheckpointResult,
     ) -> Result<WrittenQueue, StoreError> {
         let mut segments = plan.segments + self.write_segments(plan, written)?;
         written.messages += plan.entries.len() as u64;
@@ -205,14 +211,18 @@ impl<'tx> Tables<'tx> {
         Ok(WrittenQueue { queue: plan.queue, segments, parts: plan.parts.clone(), swept })
     }
 
-    fn write_segments(&mut self, plan: &QueuePlan, written: &mut Written) -> Result<u64, StoreError> {
+    fn write_segments(
+        &mut self,
+        plan: &QueuePlan,
+        written: &mut CheckpointResult,
+    ) -> Result<u64, StoreError> {
         let queue = plan.queue;
         let mut entries = plan.entries.as_slice();
         let mut segments = 0;
-        let mut packer = std::mem::take(&mut self.packer);
+        let mut builder = std::mem::take(&mut self.builder);
         while let Some(first) = entries.first() {
             let key = segment_key(queue, first.seq);
-            let (count, index, value) = packer.pack(entries, &self.shares);
+            let (count, index, value) = builder.build(entries, &self.shares);
             let (now, rest) = entries.split_at(count);
             if index.chunked > 0 {
                 self.write_chunks(queue, now)?;
@@ -228,16 +238,16 @@ impl<'tx> Tables<'tx> {
             entries = rest;
             segments += 1;
         }
-        self.packer = packer;
+        self.builder = builder;
         Ok(segments)
     }
 
     pub(crate) fn insert_segment(
         &mut self,
         key: &SegmentKey,
-        index: &Index,
+        index: &SegmentIndex,
         value: &[u8],
-        meta: &mut Meta,
+        meta: &mut CheckpointMeta,
     ) -> Result<(), StoreError> {
         self.segment.insert(key, value).map_err(redb_error("write"))?;
         self.index.insert(key, index.encode().as_slice()).map_err(redb_error("write"))?;
@@ -272,7 +282,7 @@ impl<'tx> Tables<'tx> {
         Ok(())
     }
 
-    pub(crate) fn write_shared_blocks(&mut self, written: &mut Written) -> Result<(), StoreError> {
+    pub(crate) fn write_shared_blocks(&mut self, written: &mut CheckpointResult) -> Result<(), StoreError> {
         let shares = std::mem::take(&mut self.shares);
         let mut buffer = std::mem::take(&mut self.buffer);
         for shared_block in shares.shared_blocks() {
@@ -314,7 +324,7 @@ impl<'tx> Tables<'tx> {
     pub(crate) fn release_shared_block(
         &mut self,
         shared_block: u64,
-        written: &mut Written,
+        written: &mut CheckpointResult,
     ) -> Result<(), StoreError> {
         let row = self.share.get(shared_block).map_err(redb_error("read"))?;
         let (references, bytes) =
@@ -342,7 +352,7 @@ impl<'tx> Tables<'tx> {
         queue: QueueId,
         start: Seq,
         end: Seq,
-        written: &mut Written,
+        written: &mut CheckpointResult,
     ) -> Result<u64, StoreError> {
         let mut found = Vec::new();
         let range = segment_key(queue, start)..segment_key(queue, end);
@@ -351,7 +361,7 @@ impl<'tx> Tables<'tx> {
                 break;
             }
             let (key, raw) = item.map_err(redb_error("read"))?;
-            let index = Index::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
+            let index = SegmentIndex::decode(raw.value()).ok_or_else(|| damaged("a segment's index"))?;
             if index.last >= end {
                 break;
             }
@@ -369,8 +379,8 @@ impl<'tx> Tables<'tx> {
     pub(crate) fn remove_segment(
         &mut self,
         key: &SegmentKey,
-        index: &Index,
-        written: &mut Written,
+        index: &SegmentIndex,
+        written: &mut CheckpointResult,
     ) -> Result<(), StoreError> {
         self.segment.remove(key).map_err(redb_error("remove"))?;
         self.index.remove(key).map_err(redb_error("remove"))?;
@@ -388,7 +398,7 @@ impl<'tx> Tables<'tx> {
     pub(crate) fn remove_queues(
         &mut self,
         deleted: &[QueueId],
-        written: &mut Written,
+        written: &mut CheckpointResult,
     ) -> Result<(), StoreError> {
         for queue in deleted {
             self.queue.remove(queue.0).map_err(redb_error("remove"))?;
@@ -413,7 +423,7 @@ impl<'tx> Tables<'tx> {
         space: u8,
         key: &[u8],
         value: Option<&[u8]>,
-        meta: &mut Meta,
+        meta: &mut CheckpointMeta,
     ) -> Result<(), StoreError> {
         let mut name = Vec::with_capacity(key.len() + 1);
         name.push(space);

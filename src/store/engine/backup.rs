@@ -10,18 +10,18 @@ use crate::backlogs::BacklogFile;
 use crate::cold::FILES;
 use crate::cold::begin_write;
 use crate::cold::copy::{add_backlog, copy_tables, drop_backlog_references, mark_as_backup};
-use crate::cold::create::Settings;
-use crate::cold::{Access, redb_error};
+use crate::cold::create::FileSettings;
+use crate::cold::{DatabaseGuard, redb_error};
 use crate::error::StoreError;
 use crate::media::Media;
 use crate::media::layout::FIRST_EPOCH;
-use crate::state::Shared;
+use crate::state::SharedState;
 
 const PASSWORDS_KEY: &str = "passwords";
 
 /// The passwords of the web UI in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Passwords {
+pub enum BackupPasswords {
     /// Not recorded: the backup lacks that table, or is a store.
     #[default]
     Unknown,
@@ -32,20 +32,20 @@ pub enum Passwords {
 }
 
 /// One checkpoint of a store and of its backlog files.
-pub(crate) struct Source<'a> {
+pub(crate) struct BackupSource<'a> {
     /// The main file.
     pub own: ReadTransaction,
     /// The backlog files.
     pub others: Vec<ReadTransaction>,
     /// Nobody may compact or reopen a database under its transaction.
-    _accesses: Vec<Access<'a>>,
+    _accesses: Vec<DatabaseGuard<'a>>,
 }
 
-impl<'a> Source<'a> {
-    /// Opens the last checkpoint. `_alone` is [`Shared::checkpoint_lock`], so that all files show the same
+impl<'a> BackupSource<'a> {
+    /// Opens the last checkpoint. `_alone` is [`SharedState::checkpoint_lock`], so that all files show the same
     /// one.
     pub fn begin(
-        shared: &'a Shared,
+        shared: &'a SharedState,
         files: &'a [Arc<BacklogFile>],
         _alone: MutexGuard<'_, ()>,
     ) -> Result<Self, StoreError> {
@@ -60,8 +60,8 @@ impl<'a> Source<'a> {
     pub fn write(
         &self,
         media: &Arc<dyn Media>,
-        settings: &Settings,
-        passwords: &Passwords,
+        settings: &FileSettings,
+        passwords: &BackupPasswords,
     ) -> Result<(), StoreError> {
         crate::cold::create::create(media, settings)?;
         let target = crate::cold::create::open_for_copy(media, settings)?;
@@ -79,24 +79,24 @@ impl<'a> Source<'a> {
     }
 
     /// The passwords, if this is a backup.
-    pub fn passwords(&self) -> Result<Passwords, StoreError> {
+    pub fn passwords(&self) -> Result<BackupPasswords, StoreError> {
         let files = match self.own.open_table(FILES) {
-            Err(TableError::TableDoesNotExist(_)) => return Ok(Passwords::Unknown),
+            Err(TableError::TableDoesNotExist(_)) => return Ok(BackupPasswords::Unknown),
             other => other.map_err(redb_error("open a table"))?,
         };
         let file = files.get(PASSWORDS_KEY).map_err(redb_error("read"))?;
-        Ok(file.map_or(Passwords::Absent, |file| Passwords::File(file.value().to_vec())))
+        Ok(file.map_or(BackupPasswords::Absent, |file| BackupPasswords::File(file.value().to_vec())))
     }
 }
 
-fn put_passwords(target: &Database, passwords: &Passwords) -> Result<(), StoreError> {
-    if *passwords == Passwords::Unknown {
+fn put_passwords(target: &Database, passwords: &BackupPasswords) -> Result<(), StoreError> {
+    if *passwords == BackupPasswords::Unknown {
         return Ok(());
     }
     let tx = begin_write(target)?;
     {
         let mut files = tx.open_table(FILES).map_err(redb_error("open a table"))?;
-        if let Passwords::File(content) = passwords {
+        if let BackupPasswords::File(content) = passwords {
             files.insert(PASSWORDS_KEY, content.as_slice()).map_err(redb_error("write"))?;
         }
     }

@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use redb::ReadableDatabase;
 
-use super::worker::Worker;
+use super::worker::WriterThreadState;
 use crate::backlogs::{BacklogFile, Backlogs};
 use crate::cold::copy::copy_tables;
-use crate::cold::create::Settings;
-use crate::cold::{Cold, redb_error};
+use crate::cold::create::FileSettings;
+use crate::cold::{ColdTier, redb_error};
 use crate::error::StoreError;
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, Superblock, WAL_AT};
-use crate::state::Shared;
+use crate::state::SharedState;
 
 /// Bytes of the WAL that are copied at once.
 const COPY_BYTES: u64 = 256 << 10;
@@ -26,10 +26,10 @@ const COPY_BYTES: u64 = 256 << 10;
 /// # Errors
 /// If the medium or redb fails. The store goes on with the old file, unless it reports that it has failed.
 pub(crate) fn rewrite(
-    shared: &Shared,
+    shared: &SharedState,
     backlogs: &Backlogs,
-    worker: &Mutex<Option<Worker>>,
-    settings: &Settings,
+    worker: &Mutex<Option<WriterThreadState>>,
+    settings: &FileSettings,
 ) -> Result<bool, StoreError> {
     let _no_checkpoint = shared.checkpoint_lock();
     let superblock = Superblock::read(&*shared.media)?;
@@ -54,9 +54,9 @@ pub(crate) fn rewrite(
 /// # Errors
 /// If the medium or redb fails. The file is then unchanged.
 pub(crate) fn rewrite_backlog(
-    shared: &Shared,
+    shared: &SharedState,
     file: &BacklogFile,
-    settings: &Settings,
+    settings: &FileSettings,
 ) -> Result<bool, StoreError> {
     let _no_checkpoint = shared.checkpoint_lock();
     let superblock = Superblock::read(&*file.media)?;
@@ -79,17 +79,17 @@ pub(crate) fn rewrite_backlog(
     result.map(|()| true)
 }
 
-fn has_room(media: &dyn Media, stored: u64, settings: &Settings, superblock: &Superblock) -> bool {
+fn has_room(media: &dyn Media, stored: u64, settings: &FileSettings, superblock: &Superblock) -> bool {
     let need = superblock.wal_bytes + stored + stored / 2 + 64 * BLOCK_BYTES;
     let reserve = settings.disk_reserve_bytes + superblock.ballast_bytes;
     media.free_space().is_ok_and(|free| free >= need.saturating_add(reserve))
 }
 
 fn copy_cold(
-    cold: &Cold,
+    cold: &ColdTier,
     successor: &Arc<dyn Media>,
     superblock: &Superblock,
-    settings: &Settings,
+    settings: &FileSettings,
 ) -> Result<(), StoreError> {
     crate::cold::create::create_as(successor, *superblock, settings)?;
     let target = crate::cold::create::open_for_copy(successor, settings)?;
@@ -103,8 +103,8 @@ fn copy_cold(
 
 /// Switches from the old file to the new one.
 fn switch_files(
-    shared: &Shared,
-    worker: &Mutex<Option<Worker>>,
+    shared: &SharedState,
+    worker: &Mutex<Option<WriterThreadState>>,
     successor: &Arc<dyn Media>,
     superblock: &Superblock,
 ) -> Result<(), StoreError> {

@@ -3,19 +3,22 @@
 //! The store is opened on another thread, and the system's allocator keeps what one thread has freed from the
 //! others. Rows that were read there would take their memory a second time when the broker takes them up.
 
-use tidegate_model::Recovered;
-use tidegate_model::storage::Space;
+use tidegate_model::RecoveredState;
+use tidegate_model::storage::RowSpace;
 
 use super::Store;
-use crate::cold::create::Settings;
+use crate::cold::create::FileSettings;
 use crate::error::StoreError;
 use crate::hot::RowChange;
 
 /// Whether the rows of `space` are left out when the store is opened. A repair reads those that it needs from
 /// the file.
-pub(super) fn is_deferred(settings: &Settings, space: Space) -> bool {
+pub(super) fn is_deferred(settings: &FileSettings, space: RowSpace) -> bool {
     settings.defers_rows
-        && matches!(space, Space::Subscription | Space::Retained | Space::Will | Space::InboundQos2)
+        && matches!(
+            space,
+            RowSpace::Subscription | RowSpace::Retained | RowSpace::Will | RowSpace::InboundQos2
+        )
 }
 
 impl Store {
@@ -24,7 +27,7 @@ impl Store {
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub fn load_deferred_rows(&mut self, recovered: &mut Recovered) -> Result<(), StoreError> {
+    pub fn load_deferred_rows(&mut self, recovered: &mut RecoveredState) -> Result<(), StoreError> {
         // Apply the WAL's row changes over the stored rows. That is harmless if a checkpoint has written them.
         let mut changes = std::mem::take(&mut self.deferred);
         changes.sort_unstable_by(|one, other| one.0.cmp(&other.0));

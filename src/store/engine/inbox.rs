@@ -7,13 +7,13 @@ use std::time::Instant;
 use tidegate_model::PageRequest;
 use tidegate_model::storage::Batch;
 
-use super::checkpoint::Outcome;
+use super::checkpoint::CheckpointOutcome;
 
 /// Batches that nobody waits for are written once they have this many bytes.
 pub(crate) const LINGER_BYTES_MAX: u64 = 256 << 10;
 
 /// A request from the driver. Requests are processed in order.
-pub enum Item {
+pub enum WriterRequest {
     /// A batch to commit.
     Batch(Batch),
     /// A page request, which is served once all earlier batches are in the hot tier.
@@ -24,7 +24,7 @@ pub enum Item {
 
 /// How a store is to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum ShutdownMode {
     /// Keep running.
     Open,
     /// Commit everything, take a last checkpoint.
@@ -43,13 +43,13 @@ pub enum WakeOn {
 }
 
 struct State {
-    items: VecDeque<Item>,
+    items: VecDeque<WriterRequest>,
     bytes: u64,
     urgent: bool,
-    outcome: Option<Outcome>,
+    outcome: Option<CheckpointOutcome>,
     /// A full checkpoint was requested.
     wants_checkpoint: bool,
-    ending: Ending,
+    ending: ShutdownMode,
     failed: bool,
     wake_on: WakeOn,
 }
@@ -68,7 +68,7 @@ impl Default for Inbox {
             urgent: false,
             outcome: None,
             wants_checkpoint: false,
-            ending: Ending::Open,
+            ending: ShutdownMode::Open,
             failed: false,
             wake_on: WakeOn::Nothing,
         };
@@ -86,7 +86,7 @@ impl Inbox {
         let mut state = self.state();
         state.urgent |= batch.urgent;
         state.bytes += batch.memory as u64;
-        state.items.push_back(Item::Batch(batch));
+        state.items.push_back(WriterRequest::Batch(batch));
         self.wake_if_due(state);
     }
 
@@ -94,7 +94,7 @@ impl Inbox {
     pub fn load(&self, request: PageRequest) {
         let mut state = self.state();
         state.urgent = true;
-        state.items.push_back(Item::Load(request));
+        state.items.push_back(WriterRequest::Load(request));
         self.wake_if_due(state);
     }
 
@@ -102,12 +102,12 @@ impl Inbox {
     pub fn hurry(&self) {
         let mut state = self.state();
         state.urgent = true;
-        state.items.push_back(Item::Hurry);
+        state.items.push_back(WriterRequest::Hurry);
         self.wake_if_due(state);
     }
 
     /// Tells the writer thread to stop in the given way.
-    pub fn end(&self, ending: Ending) {
+    pub fn end(&self, ending: ShutdownMode) {
         self.state().ending = ending;
         self.wakeup.notify_all();
     }
@@ -126,7 +126,7 @@ impl Inbox {
     }
 
     /// Passes the outcome of a checkpoint to the writer thread.
-    pub(crate) fn put_outcome(&self, outcome: Outcome) {
+    pub(crate) fn put_outcome(&self, outcome: CheckpointOutcome) {
         self.state().outcome = Some(outcome);
         self.wakeup.notify_all();
     }
@@ -153,8 +153,8 @@ impl Inbox {
                 WakeOn::UrgentItem => state.urgent || state.bytes >= LINGER_BYTES_MAX,
                 WakeOn::Nothing => false,
             };
-            let ended =
-                state.ending == Ending::Abandon || (state.ending == Ending::Close && sleep_policy.may_end);
+            let ended = state.ending == ShutdownMode::Abandon
+                || (state.ending == ShutdownMode::Close && sleep_policy.may_end);
             let now = Instant::now();
             let has_work =
                 for_items || state.outcome.is_some() || (state.wants_checkpoint && sleep_policy.may_end);
@@ -170,22 +170,22 @@ impl Inbox {
     }
 
     /// Moves what was handed over to `items`.
-    pub fn take(&self, items: &mut VecDeque<Item>) -> Signals {
+    pub fn take(&self, items: &mut VecDeque<WriterRequest>) -> InboxSignals {
         let mut state = self.state();
         items.append(&mut state.items);
         state.urgent = false;
         state.bytes = 0;
         let wants_checkpoint = std::mem::take(&mut state.wants_checkpoint);
-        Signals { outcome: state.outcome.take(), ending: state.ending, wants_checkpoint }
+        InboxSignals { outcome: state.outcome.take(), ending: state.ending, wants_checkpoint }
     }
 }
 
 /// What the inbox has for the writer thread, apart from the items.
-pub struct Signals {
+pub struct InboxSignals {
     /// The result of a finished checkpoint.
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<CheckpointOutcome>,
     /// Whether and how the store ends.
-    pub ending: Ending,
+    pub ending: ShutdownMode,
     /// A full checkpoint was requested.
     pub wants_checkpoint: bool,
 }

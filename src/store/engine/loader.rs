@@ -10,12 +10,12 @@ use tidegate_model::storage::PageEntry;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::{Page, PageRequest, Seq};
 
-use crate::backlogs::{Backlogs, ColdReader, QueryResult};
+use crate::backlogs::{Backlogs, ColdQueryResult, ColdReader};
 use crate::cold::read::ColdQuery;
 use crate::counters::add;
 use crate::error::StoreError;
 use crate::hot::queue::HotQueue;
-use crate::state::Shared;
+use crate::state::SharedState;
 use crate::state::scratch_read::read_scratch;
 
 /// Settled runs that one page skips; the next page continues behind them.
@@ -26,7 +26,7 @@ const RUNS_PER_PAGE_MAX: usize = 1024;
 /// # Errors
 /// When the database cannot be read.
 pub fn serve(
-    shared: &Shared,
+    shared: &SharedState,
     backlogs: &Backlogs,
     reader: &mut ColdReader,
     request: &PageRequest,
@@ -35,9 +35,9 @@ pub fn serve(
     let from = request.from;
     let is_browse = request.is_browse;
     let (entries, next, is_unavailable) = match load(shared, backlogs, reader, request)? {
-        QueryResult::Page(entries, next) => (entries, next, false),
-        QueryResult::Part(entries, next) => (entries, next, true),
-        QueryResult::Unavailable => {
+        ColdQueryResult::Page(entries, next) => (entries, next, false),
+        ColdQueryResult::Part(entries, next) => (entries, next, true),
+        ColdQueryResult::Unavailable => {
             return Ok(Page {
                 queue,
                 from,
@@ -62,15 +62,15 @@ enum Plan {
 }
 
 fn load(
-    shared: &Shared,
+    shared: &SharedState,
     backlogs: &Backlogs,
     reader: &mut ColdReader,
     request: &PageRequest,
-) -> Result<QueryResult, StoreError> {
+) -> Result<ColdQueryResult, StoreError> {
     let mut request = request.clone();
     let mut is_whole = true;
-    let answer = |is_whole, entries, next| {
-        if is_whole { QueryResult::Page(entries, next) } else { QueryResult::Part(entries, next) }
+    let to_result = |is_whole, entries, next| {
+        if is_whole { ColdQueryResult::Page(entries, next) } else { ColdQueryResult::Part(entries, next) }
     };
     let _reading = shared.scratch.reading();
     loop {
@@ -78,28 +78,31 @@ fn load(
             let hot = shared.hot();
             match hot.queues.get(&request.queue) {
                 Some(queue) => {
-                    let indexed =
-                        if request.probe.is_some() { hot.indexed.get(&request.queue).cloned() } else { None };
+                    let indexed = if request.skip_condition.is_some() {
+                        hot.indexed.get(&request.queue).cloned()
+                    } else {
+                        None
+                    };
                     plan(queue, &request, indexed)
                 }
-                None => return Ok(QueryResult::Page(Vec::new(), request.from)),
+                None => return Ok(ColdQueryResult::Page(Vec::new(), request.from)),
             }
         };
         let (entries, next) = match plan {
-            Plan::Hot(entries, next) => return Ok(answer(is_whole, entries, next)),
+            Plan::Hot(entries, next) => return Ok(to_result(is_whole, entries, next)),
             Plan::Cold(query) => match reader.read(shared, backlogs, &query)? {
-                QueryResult::Page(entries, next) => (entries, next),
-                QueryResult::Part(entries, next) => {
+                ColdQueryResult::Page(entries, next) => (entries, next),
+                ColdQueryResult::Part(entries, next) => {
                     is_whole = false;
                     (entries, next)
                 }
-                QueryResult::Unavailable => return Ok(QueryResult::Unavailable),
+                ColdQueryResult::Unavailable => return Ok(ColdQueryResult::Unavailable),
             },
             Plan::Scratch(query, written) => read_scratch(shared, &query, written)?,
         };
         // Return even an empty page to a selector's search, so that other queues are served in between.
-        if !entries.is_empty() || request.probe.is_some() {
-            return Ok(answer(is_whole, entries, next));
+        if !entries.is_empty() || request.skip_condition.is_some() {
+            return Ok(to_result(is_whole, entries, next));
         }
         // All messages in that range were settled, so continue after it.
         request.from = next;
@@ -131,7 +134,7 @@ fn plan(queue: &HotQueue, request: &PageRequest, indexed: Option<Arc<IndexedHead
         is_browse: request.is_browse,
         bytes_max: u64::from(request.bytes_max),
         messages_max: request.messages_max as usize,
-        probe: request.probe.clone(),
+        skip_condition: request.skip_condition.clone(),
         indexed,
     };
     match &queue.extents {

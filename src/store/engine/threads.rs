@@ -11,17 +11,17 @@ use std::time::{Duration, Instant};
 
 use tidegate_model::{Page, PageRequest, StoreEvent};
 
-use super::checkpoint::{self, Outcome};
-use super::inbox::{Ending, Inbox, SleepPolicy, WakeOn};
+use super::checkpoint::{self, CheckpointOutcome};
+use super::inbox::{Inbox, ShutdownMode, SleepPolicy, WakeOn};
 use super::load_queue::LoadReceiver;
 use super::loader;
-use super::worker::{DISK_CHECK_EVERY, Job, Worker};
-use super::writer::Cause;
+use super::worker::{CheckpointJob, DISK_CHECK_EVERY, WriterThreadState};
+use super::writer::CheckpointCause;
 use crate::backlogs::{Backlogs, ColdReader};
 use crate::cold::database::catch_panic::guard_pages;
 use crate::counters::add;
 use crate::error::StoreError;
-use crate::state::Shared;
+use crate::state::SharedState;
 
 /// How often the file's size is compared with its content.
 const SPACE_CHECK_EVERY: Duration = Duration::from_secs(30);
@@ -38,8 +38,8 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The writer's thread.
 pub(crate) struct WriterThread {
     /// The thread's state, which a compaction locks briefly. `None` once the thread has ended.
-    pub worker: Arc<Mutex<Option<Worker>>>,
-    pub shared: Arc<Shared>,
+    pub worker: Arc<Mutex<Option<WriterThreadState>>>,
+    pub shared: Arc<SharedState>,
     /// Requests from the driver, and outcomes of checkpoints.
     pub inbox: Arc<Inbox>,
 }
@@ -53,52 +53,54 @@ impl WriterThread {
     }
 
     /// A poisoned lock is harmless: the panic has failed the store.
-    fn worker(&self) -> MutexGuard<'_, Option<Worker>> {
+    fn worker(&self) -> MutexGuard<'_, Option<WriterThreadState>> {
         self.worker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn serve(&self) -> Result<(), StoreError> {
         let mut closing_since = None;
         loop {
-            let Some(sleep_policy) = self.worker().as_ref().map(Worker::sleep_policy) else { return Ok(()) };
+            let Some(sleep_policy) = self.worker().as_ref().map(WriterThreadState::sleep_policy) else {
+                return Ok(());
+            };
             self.inbox.wait(sleep_policy);
             let timed_out = Instant::now() >= sleep_policy.until;
 
             let mut guard = self.worker();
             let Some(worker) = guard.as_mut() else { return Ok(()) };
             let signals = self.inbox.take(&mut worker.queue);
-            if signals.ending == Ending::Abandon || self.shared.has_failed() {
+            if signals.ending == ShutdownMode::Abandon || self.shared.has_failed() {
                 return Ok(());
             }
 
-            let is_checkpoint_done = matches!(signals.outcome, Some(Outcome::Done { .. }));
+            let is_checkpoint_done = matches!(signals.outcome, Some(CheckpointOutcome::Done { .. }));
             match signals.outcome {
                 Some(outcome) => worker.writer.end_checkpoint(outcome),
                 None if worker.is_blocked() && timed_out => worker.writer.retry_after_full(),
                 None => {}
             }
 
-            worker.turn(signals.ending == Ending::Close)?;
+            worker.turn(signals.ending == ShutdownMode::Close)?;
 
             if signals.wants_checkpoint {
-                worker.checkpoint(Cause::Close);
+                worker.checkpoint(CheckpointCause::Close);
             }
             if is_checkpoint_done && self.shared.room_report.is_tight() {
                 // Check for another checkpoint at once, since room is tight: a publisher may be waiting for the
                 // space of messages that were settled during the last one.
-                worker.checkpoint(Cause::Threshold);
+                worker.checkpoint(CheckpointCause::Threshold);
             }
             if (timed_out && worker.is_idle()) || self.shared.pending_filters.is_full() {
-                worker.checkpoint(Cause::Idle);
+                worker.checkpoint(CheckpointCause::Idle);
             }
 
-            if signals.ending == Ending::Close {
+            if signals.ending == ShutdownMode::Close {
                 if !worker.is_blocked() && worker.queue.is_empty() {
                     return self.last_checkpoint(worker);
                 }
                 let since = *closing_since.get_or_insert_with(Instant::now);
                 let has_room =
-                    worker.writer.checkpoint_running() && signals.outcome != Some(Outcome::NoSpace);
+                    worker.writer.checkpoint_running() && signals.outcome != Some(CheckpointOutcome::NoSpace);
                 if !has_room && since.elapsed() > CLOSE_WAIT_MAX {
                     return Err(StoreError::Options("closing found no room for the last batches".to_owned()));
                 }
@@ -106,14 +108,14 @@ impl WriterThread {
         }
     }
 
-    fn last_checkpoint(&self, worker: &mut Worker) -> Result<(), StoreError> {
+    fn last_checkpoint(&self, worker: &mut WriterThreadState) -> Result<(), StoreError> {
         self.wait_for_checkpoint(worker);
-        worker.checkpoint(Cause::Close);
+        worker.checkpoint(CheckpointCause::Close);
         self.wait_for_checkpoint(worker);
         Ok(())
     }
 
-    fn wait_for_checkpoint(&self, worker: &mut Worker) {
+    fn wait_for_checkpoint(&self, worker: &mut WriterThreadState) {
         let until = Instant::now() + CLOSE_WAIT_MAX;
         while worker.writer.checkpoint_running() && Instant::now() < until && !self.shared.has_failed() {
             let soon = Instant::now() + Duration::from_millis(200);
@@ -136,7 +138,12 @@ impl Drop for WriterThread {
 }
 
 /// The loop of the checkpoint thread. It returns when the writer thread has ended.
-pub(crate) fn run_checkpoints(shared: &Shared, backlogs: &Backlogs, inbox: &Inbox, jobs: &Receiver<Job>) {
+pub(crate) fn run_checkpoints(
+    shared: &SharedState,
+    backlogs: &Backlogs,
+    inbox: &Inbox,
+    jobs: &Receiver<CheckpointJob>,
+) {
     let mut space_checked_at = Instant::now();
     let mut files_checked_at = Instant::now();
     let region = shared.cold.region();
@@ -189,7 +196,7 @@ pub(crate) fn run_checkpoints(shared: &Shared, backlogs: &Backlogs, inbox: &Inbo
 /// # Errors
 /// When the database cannot be read.
 pub(crate) fn read_page(
-    shared: &Shared,
+    shared: &SharedState,
     backlogs: &Backlogs,
     reader: &mut ColdReader,
     request: &PageRequest,
@@ -208,16 +215,16 @@ pub(crate) fn read_page(
 /// Sends a page to the driver. `returns` is the count of reopened backlog files before the page was read. If
 /// a file has come back since, the event is repeated: otherwise a queue that starts waiting with this page
 /// would wait forever.
-pub fn hand_over(shared: &Shared, backlogs: &Backlogs, request: &PageRequest, page: Page, returns: u64) {
+pub fn hand_over(shared: &SharedState, backlogs: &Backlogs, request: &PageRequest, page: Page, returns: u64) {
     let is_unavailable = page.is_unavailable;
     shared.events.push_page(request, page);
     if is_unavailable && backlogs.returns() != returns {
-        shared.events.push(StoreEvent::Back);
+        shared.events.push(StoreEvent::BacklogAvailable);
     }
 }
 
 /// The loop of the loader thread. It returns when the writer thread has ended.
-pub(crate) fn run_loader(shared: &Shared, backlogs: &Backlogs, loads: &LoadReceiver) {
+pub(crate) fn run_loader(shared: &SharedState, backlogs: &Backlogs, loads: &LoadReceiver) {
     let mut reader = ColdReader::default();
     while let Some(request) = loads.recv()
         && shared.events.wait_for_room()

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use tidegate_model::StoreEvent;
 use tidegate_model::storage::Batch;
 
-use super::inbox::{Item, LINGER_BYTES_MAX, SleepPolicy, WakeOn};
+use super::inbox::{LINGER_BYTES_MAX, SleepPolicy, WakeOn, WriterRequest};
 use super::load_queue::LoadSender;
 use super::oversize::take_ahead;
-use super::writer::{Cause, Staged, Writer};
+use super::writer::{CheckpointCause, StageOutcome, Writer};
 use crate::error::StoreError;
-use crate::hot::Snapshot;
-use crate::state::Shared;
+use crate::hot::CheckpointSnapshot;
+use crate::state::SharedState;
 
 /// How often a full disk is tried again.
 pub(crate) const DISK_CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -27,20 +27,20 @@ const SCRATCH_RETRY_EVERY: Duration = Duration::from_millis(500);
 pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(5);
 
 /// A checkpoint to run.
-pub struct Job {
-    pub snapshot: Snapshot,
+pub struct CheckpointJob {
+    pub snapshot: CheckpointSnapshot,
     /// Whether a batch or a request waits for the checkpoint, which is then not throttled.
     pub hurry: bool,
 }
 
 /// The [`Writer`], with its waiting requests and its timers.
-pub struct Worker {
+pub struct WriterThreadState {
     pub writer: Writer,
     /// Requests that were taken from the inbox and are not staged yet.
-    pub queue: VecDeque<Item>,
-    shared: Arc<Shared>,
+    pub queue: VecDeque<WriterRequest>,
+    shared: Arc<SharedState>,
     /// The channel to the checkpoint thread.
-    jobs: SyncSender<Job>,
+    jobs: SyncSender<CheckpointJob>,
     /// The channel to the loader thread.
     loads: LoadSender,
     /// How long a batch that is not urgent may wait.
@@ -54,11 +54,11 @@ pub struct Worker {
     scratch_tried: Instant,
 }
 
-impl Worker {
+impl WriterThreadState {
     pub fn new(
         writer: Writer,
-        shared: Arc<Shared>,
-        jobs: SyncSender<Job>,
+        shared: Arc<SharedState>,
+        jobs: SyncSender<CheckpointJob>,
         loads: LoadSender,
         linger: Duration,
     ) -> Self {
@@ -141,13 +141,13 @@ impl Worker {
         let mut urgent = false;
         while let Some(item) = self.queue.pop_front() {
             let mut batch = match item {
-                Item::Batch(batch) => self.first_part(batch),
-                Item::Load(request) => {
+                WriterRequest::Batch(batch) => self.first_part(batch),
+                WriterRequest::Load(request) => {
                     // Pass the page request to the loader thread, which ends early only after a reported failure.
                     self.loads.send(request);
                     continue;
                 }
-                Item::Hurry => {
+                WriterRequest::Hurry => {
                     urgent = true;
                     continue;
                 }
@@ -157,15 +157,15 @@ impl Worker {
             let memory = batch.memory as u64;
             loop {
                 match self.writer.stage(batch)? {
-                    Staged::Taken => break,
-                    Staged::FlushFirst(unstaged) => {
+                    StageOutcome::Taken => break,
+                    StageOutcome::FlushFirst(unstaged) => {
                         batch = unstaged;
                         urgent = false;
                         self.commit()?;
                     }
-                    Staged::NoRoom(unstaged, bytes) => {
-                        self.queue.push_front(Item::Batch(unstaged));
-                        self.checkpoint(Cause::Room(bytes));
+                    StageOutcome::NoRoom(unstaged, bytes) => {
+                        self.queue.push_front(WriterRequest::Batch(unstaged));
+                        self.checkpoint(CheckpointCause::Room(bytes));
                         return Ok((true, urgent));
                     }
                 }
@@ -188,9 +188,9 @@ impl Worker {
         }
         let mut ahead = take_ahead(&mut batch, self.writer.group_bytes_max()).into_iter();
         let Some(first) = ahead.next() else { return batch };
-        self.queue.push_front(Item::Batch(batch));
+        self.queue.push_front(WriterRequest::Batch(batch));
         for part in ahead.rev() {
-            self.queue.push_front(Item::Batch(part));
+            self.queue.push_front(WriterRequest::Batch(part));
         }
         first
     }
@@ -205,16 +205,17 @@ impl Worker {
             self.shared.events.push(StoreEvent::Committed(committed));
         }
 
-        self.checkpoint(Cause::Threshold);
+        self.checkpoint(CheckpointCause::Threshold);
         Ok(())
     }
 
     /// Starts a checkpoint, if `cause` calls for one.
-    pub(crate) fn checkpoint(&mut self, cause: Cause) {
+    pub(crate) fn checkpoint(&mut self, cause: CheckpointCause) {
         if let Some(snapshot) = self.writer.start_checkpoint(cause) {
-            let hurry = matches!(cause, Cause::Close | Cause::Room(_)) || self.writer.has_unlogged();
+            let hurry = matches!(cause, CheckpointCause::Close | CheckpointCause::Room(_))
+                || self.writer.has_unlogged();
             // Ignore a failed send: the checkpoint thread ends early only after a failure that it has reported.
-            let _ = self.jobs.send(Job { snapshot, hurry });
+            let _ = self.jobs.send(CheckpointJob { snapshot, hurry });
         }
     }
 }

@@ -10,7 +10,7 @@
 use std::hash::BuildHasher;
 
 use hashbrown::HashMap;
-use tidegate_model::storage::{Row, Space};
+use tidegate_model::storage::{Row, RowSpace};
 
 /// A smaller row counts as empty. Many of them share a page, which a shorter one does not free.
 const LARGE_BYTES_MIN: usize = 256;
@@ -24,7 +24,7 @@ pub(crate) fn is_much_shorter(new: usize, old: usize) -> bool {
 
 /// The lengths of the large retained values.
 #[derive(Debug, Default)]
-pub(crate) struct LargeRows {
+pub(crate) struct LargeRowLengths {
     /// By the hash of the topic.
     lengths: HashMap<u32, u32>,
     bytes: u64,
@@ -34,19 +34,19 @@ pub(crate) struct LargeRows {
     has_shortened: bool,
 }
 
-impl LargeRows {
+impl LargeRowLengths {
     /// Adds the rows that a start has loaded. Its first checkpoint needs no reason from here.
     pub(crate) fn restore(&mut self, rows: &[Row]) {
         for (space, key, value) in rows {
-            self.note(*space, key, value.len());
+            self.record_length(*space, key, value.len());
         }
-        self.note_checkpoint();
+        self.record_checkpoint();
     }
 
     /// Records that a row's value has this length now; 0 if it is deleted.
-    pub(super) fn note(&mut self, space: Space, key: &[u8], length: usize) {
+    pub(super) fn record_length(&mut self, space: RowSpace, key: &[u8], length: usize) {
         let new = if length < LARGE_BYTES_MIN { 0 } else { u32::try_from(length).unwrap_or(u32::MAX) };
-        if space != Space::Retained || (new == 0 && self.lengths.is_empty()) {
+        if space != RowSpace::Retained || (new == 0 && self.lengths.is_empty()) {
             return;
         }
 
@@ -62,7 +62,7 @@ impl LargeRows {
     }
 
     /// Records that a checkpoint takes all changed rows.
-    pub(super) fn note_checkpoint(&mut self) {
+    pub(super) fn record_checkpoint(&mut self) {
         self.checkpointed_bytes = self.bytes;
         self.has_shortened = false;
     }

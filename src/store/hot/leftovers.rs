@@ -8,11 +8,11 @@
 //! between the messages that a selector has left, and that of retained messages which were deleted or replaced
 //! by much shorter ones.
 
-use super::Snapshot;
+use super::CheckpointSnapshot;
 
 /// The reasons for another checkpoint.
 #[derive(Debug)]
-pub(crate) struct Leftovers {
+pub(crate) struct CheckpointLeftovers {
     may_sweep: bool,
     may_repack: bool,
     /// Whether the running checkpoint has left half-empty segments for a later one.
@@ -21,14 +21,14 @@ pub(crate) struct Leftovers {
     moving: u64,
 }
 
-impl Default for Leftovers {
+impl Default for CheckpointLeftovers {
     /// The previous process may have left anything.
     fn default() -> Self {
         Self { may_sweep: true, may_repack: true, has_skipped: false, moving: 0 }
     }
 }
 
-impl Leftovers {
+impl CheckpointLeftovers {
     /// Whether there may be segments whose messages are all settled.
     pub(crate) fn may_sweep(&self) -> bool {
         self.may_sweep
@@ -40,8 +40,8 @@ impl Leftovers {
     }
 
     /// A checkpoint begins. Each one sweeps, but only that of an idle store repacks for the sake of room.
-    pub(super) fn begin(&mut self, snapshot: &Snapshot) {
-        let repacks_for_room = snapshot.packing.is_some_and(|packing| !packing.full_too);
+    pub(super) fn begin(&mut self, snapshot: &CheckpointSnapshot) {
+        let repacks_for_room = snapshot.repacking.is_some_and(|packing| !packing.full_too);
         self.may_repack = !repacks_for_room && (self.may_repack || snapshot.dead_bytes > 0);
         self.may_sweep = false;
         self.has_skipped = false;
@@ -49,12 +49,12 @@ impl Leftovers {
     }
 
     /// Repacking has stopped at the bound for one checkpoint.
-    pub(crate) fn note_skipped(&mut self) {
+    pub(crate) fn record_skipped(&mut self) {
         self.has_skipped = true;
     }
 
     /// Repacking has made progress, so another checkpoint would get to the segments that it has skipped.
-    pub(crate) fn note_repacked(&mut self) {
+    pub(crate) fn record_repacked(&mut self) {
         self.may_repack |= self.has_skipped;
     }
 

@@ -51,7 +51,7 @@ pub struct QueueRow {
 
 /// The part of a queue that is stored in one backlog file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct BacklogPart {
     /// The file, by the number that the store has given it.
     pub file: u8,
     /// One more than the queue's last sequence number in that file. Later segments are orphans of an
@@ -91,7 +91,7 @@ pub struct HotQueue {
     /// Segments in the main file, settled ones included until a checkpoint removes them.
     pub segments: u64,
     /// The queue's parts in backlog files, as of the last checkpoint.
-    pub parts: Vec<Part>,
+    pub parts: Vec<BacklogPart>,
     /// The floor up to which settled segments were removed.
     pub swept: Seq,
     /// Starts of runs that grew since the last checkpoint, below `hot_first`.

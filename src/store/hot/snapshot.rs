@@ -6,10 +6,10 @@ use hashbrown::HashMap;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::{DeliveryOptions, Message, QueueId, Seq, Wall};
 
-use super::packed::PackedPart;
-use super::queue::{Part, QueueRow};
-use super::{Packing, RowKey};
-use crate::wal::Point;
+use super::queue::{BacklogPart, QueueRow};
+use super::repacked::RepackedPart;
+use super::{RepackGoal, RowKey};
+use crate::wal::WalPoint;
 
 /// A message to be moved to the cold tier.
 #[derive(Debug)]
@@ -28,11 +28,11 @@ pub struct QueuePlan {
     /// The configuration index of the queue's backlog file; `None` for the main file.
     pub place: Option<u8>,
     /// The queue's parts in backlog files.
-    pub parts: Vec<Part>,
+    pub parts: Vec<BacklogPart>,
     /// Whether a backlog file still has settled segments of the queue to remove.
     pub is_unswept: bool,
     /// The results of repacking the queue in backlog files.
-    pub packed: Vec<PackedPart>,
+    pub repacked: Vec<RepackedPart>,
     /// Whether the queue has segments in more than one file.
     pub is_scattered: bool,
     /// The headers that the queue's filters index; `None` if it has no filters.
@@ -49,15 +49,15 @@ pub struct QueuePlan {
 
 /// What a checkpoint writes: a consistent picture of durable state, taken between two commits.
 #[derive(Debug)]
-pub struct Snapshot {
+pub struct CheckpointSnapshot {
     /// The checkpoint's position in the WAL.
-    pub point: Point,
+    pub point: WalPoint,
     pub queues: Vec<QueuePlan>,
     pub deleted: Vec<QueueId>,
     /// The backlog parts of the deleted queues.
-    pub gone: Vec<(QueueId, Part)>,
+    pub gone: Vec<(QueueId, BacklogPart)>,
     /// The backlog parts of all queues, if they were requested.
-    pub all_parts: Option<HashMap<QueueId, Vec<Part>>>,
+    pub all_parts: Option<HashMap<QueueId, Vec<BacklogPart>>>,
     /// The encoded list of the store's backlog files, if it has changed.
     pub known: Option<Vec<u8>>,
     /// Changed rows.
@@ -70,7 +70,7 @@ pub struct Snapshot {
     pub dead_bytes: u64,
     /// Set if segments are to be repacked. The checkpoint then stands at the WAL's head, so no earlier
     /// settlement is replayed.
-    pub packing: Option<Packing>,
+    pub repacking: Option<RepackGoal>,
     /// Whether this may be the last checkpoint before the store closes, so that no work may be deferred.
     pub is_last: bool,
 }
@@ -82,7 +82,7 @@ pub struct WrittenQueue {
     /// The number of the queue's segments in the main file.
     pub segments: u64,
     /// The queue's parts in backlog files.
-    pub parts: Vec<Part>,
+    pub parts: Vec<BacklogPart>,
     /// The sequence number below which all settled segments were removed; `None` if some are left for the
     /// next checkpoint.
     pub swept: Option<Seq>,

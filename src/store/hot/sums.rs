@@ -4,7 +4,7 @@ use super::queue::HotQueue;
 
 /// Totals of what the hot tier keeps in memory, for one queue or for all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sums {
+pub struct HotTotals {
     /// Sizes of unsettled messages whose records are in the WAL, each counted for every queue.
     pub live_bytes: u64,
     /// Disk space that the unsettled messages will need in addition to `live_bytes`.
@@ -16,7 +16,7 @@ pub struct Sums {
     pub runs: usize,
 }
 
-impl Sums {
+impl HotTotals {
     /// The totals of one queue. They are zero for a scratch queue, which has nothing in the WAL.
     pub fn of(queue: &HotQueue) -> Self {
         if queue.extents.is_some() {

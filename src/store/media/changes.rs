@@ -1,18 +1,23 @@
 //! The unsynced changes of a simulated medium, and how they reach its image: whole, by pages, or torn.
 
-use super::faults::CutStyle;
+use super::faults::PowerCutStyle;
 
 pub(super) const PAGE: u64 = 4096;
 
 #[derive(Clone, Debug)]
-pub(super) enum Change {
+pub(super) enum UnsyncedChange {
     Write { offset: u64, data: Vec<u8> },
     SetLen(u64),
 }
 
 /// Copies the pages that `change` touches from `now` to `image`, if `is_written` selects them.
-pub(super) fn copy_pages(image: &mut Vec<u8>, now: &[u8], change: &Change, is_written: impl Fn(u64) -> bool) {
-    let Change::Write { offset, data } = change else { return apply(image, change) };
+pub(super) fn copy_pages(
+    image: &mut Vec<u8>,
+    now: &[u8],
+    change: &UnsyncedChange,
+    is_written: impl Fn(u64) -> bool,
+) {
+    let UnsyncedChange::Write { offset, data } = change else { return apply(image, change) };
     for page in offset / PAGE..(offset + data.len() as u64).div_ceil(PAGE) {
         let from = (page * PAGE) as usize;
         let to = ((page + 1) * PAGE) as usize;
@@ -20,16 +25,16 @@ pub(super) fn copy_pages(image: &mut Vec<u8>, now: &[u8], change: &Change, is_wr
         if let Some(there) = now.get(from..to.min(now.len()))
             && is_written(page)
         {
-            let there = Change::Write { offset: page * PAGE, data: there.to_vec() };
+            let there = UnsyncedChange::Write { offset: page * PAGE, data: there.to_vec() };
             apply(image, &there);
         }
     }
 }
 
-pub(super) fn apply(image: &mut Vec<u8>, change: &Change) {
+pub(super) fn apply(image: &mut Vec<u8>, change: &UnsyncedChange) {
     match change {
-        Change::SetLen(len) => image.resize(*len as usize, 0),
-        Change::Write { offset, data } => {
+        UnsyncedChange::SetLen(len) => image.resize(*len as usize, 0),
+        UnsyncedChange::Write { offset, data } => {
             let at = *offset as usize;
             if image.len() < at + data.len() {
                 image.resize(at + data.len(), 0);
@@ -43,7 +48,7 @@ pub(super) fn apply_part(
     image: &mut Vec<u8>,
     offset: u64,
     data: &[u8],
-    style: CutStyle,
+    style: PowerCutStyle,
     random: &mut dyn FnMut() -> u64,
 ) {
     let end = offset + data.len() as u64;
@@ -52,7 +57,7 @@ pub(super) fn apply_part(
         let next = ((at / style.grain + 1) * style.grain).min(end);
         if random().is_multiple_of(2) {
             let part = &data[(at - offset) as usize..(next - offset) as usize];
-            apply(image, &Change::Write { offset: at, data: part.to_vec() });
+            apply(image, &UnsyncedChange::Write { offset: at, data: part.to_vec() });
         } else if style.garbage && random().is_multiple_of(8) {
             let page = (at / PAGE * PAGE) as usize;
             let page_end = (page + PAGE as usize).min(image.len());

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How a power cut treats what was not synced.
 #[derive(Clone, Copy, Debug)]
-pub struct CutStyle {
+pub struct PowerCutStyle {
     /// Blocks of this many bytes are written whole or not at all.
     pub grain: u64,
     /// Whether a page that was being written may contain random bytes afterwards.
@@ -15,18 +15,18 @@ pub struct CutStyle {
 
 /// Operations until the power fails, on all media that share it.
 #[derive(Clone)]
-pub(crate) struct Power(Arc<AtomicU64>);
+pub(crate) struct PowerSupply(Arc<AtomicU64>);
 
 /// The number of operations that stands for a power supply that never fails.
 const FOR_EVER: u64 = u64::MAX;
 
-impl Default for Power {
+impl Default for PowerSupply {
     fn default() -> Self {
         Self(Arc::new(AtomicU64::new(FOR_EVER)))
     }
 }
 
-impl Power {
+impl PowerSupply {
     /// Schedules a power cut after this many operations.
     pub(crate) fn set(&self, operations: u64) {
         self.0.store(operations, Ordering::Release);
@@ -55,21 +55,21 @@ impl Power {
 
 /// The write-back errors of the simulated kernel.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Errors {
+pub(crate) struct WriteBackErrors {
     pub count: u64,
     /// Whether the last error was a full disk.
     pub is_full: bool,
     /// The number of errors reported so far to the WAL's file handle, and to the database's.
-    pub told: [u64; 2],
+    pub reported: [u64; 2],
     /// Fault injection: whether the WAL and the database share one file handle.
     pub is_one_handle: bool,
 }
 
-impl Errors {
+impl WriteBackErrors {
     /// Reports an error that this handle has not seen yet.
-    pub(crate) fn tell(&mut self, handle: usize) -> io::Result<()> {
+    pub(crate) fn report(&mut self, handle: usize) -> io::Result<()> {
         let handle = if self.is_one_handle { 0 } else { handle };
-        if std::mem::replace(&mut self.told[handle], self.count) == self.count {
+        if std::mem::replace(&mut self.reported[handle], self.count) == self.count {
             return Ok(());
         }
         Err(if self.is_full {

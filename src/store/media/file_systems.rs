@@ -27,7 +27,7 @@ const OVERLAY_WORDS: [&str; 2] = ["boot=overlay", "overlayroot=tmpfs"];
 
 /// How a file gets its blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blocks {
+pub enum BlockAllocation {
     /// Only what is written or reserved takes blocks, and `st_blocks` counts them.
     Sparse,
     /// The whole length takes blocks, as on FAT and exFAT.
@@ -38,14 +38,14 @@ pub enum Blocks {
 
 /// A place that loses its files in a power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Volatile {
+pub enum VolatileStorage {
     /// A file system in RAM.
     Tmpfs,
     /// A read-only file system whose changes are kept in RAM.
     Overlay,
 }
 
-impl Volatile {
+impl VolatileStorage {
     /// A warning about `path`, which the configuration's `key` has put in this place.
     pub fn warning(self, path: &Path, key: &str) -> String {
         let (place, hint) = match self {
@@ -62,19 +62,19 @@ impl Volatile {
 }
 
 /// How a store's file gets its blocks. This goes by behaviour, since FUSE and overlays hide the file system.
-pub(crate) fn blocks(file: &File) -> Blocks {
+pub(crate) fn blocks(file: &File) -> BlockAllocation {
     // Return `Sparse` for a file with a hole. Its unwritten ballast is one, unless `fallocate` has filled it.
     let Some(whole) = file.metadata().ok().filter(|of| of.blocks() * 512 >= of.len()) else {
-        return Blocks::Sparse;
+        return BlockAllocation::Sparse;
     };
     // Test for hole support by punching one byte behind the end of the file, which frees nothing.
     let punched = fallocate(file, FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE, whole.len(), 1);
     if punched != Err(Errno::OPNOTSUPP) {
-        return Blocks::Sparse;
+        return BlockAllocation::Sparse;
     }
     match fstatfs(file).map(|found| kind(&found)) {
-        Ok(MSDOS | EXFAT | FUSE) => Blocks::ByLength,
-        _ => Blocks::ByWrite,
+        Ok(MSDOS | EXFAT | FUSE) => BlockAllocation::ByLength,
+        _ => BlockAllocation::ByWrite,
     }
 }
 
@@ -95,12 +95,12 @@ pub(crate) fn write_in_place(file: &File) {
 }
 
 /// Why `path` would be lost in a power cut; `None` if it appears to be persistent. It need not exist yet.
-pub fn volatile(path: &Path) -> Option<Volatile> {
+pub fn volatile(path: &Path) -> Option<VolatileStorage> {
     let path = std::path::absolute(path).ok()?;
     let there = path.ancestors().find(|path| path.exists())?;
     match kind(&statfs(there).ok()?) {
-        TMPFS | RAMFS => Some(Volatile::Tmpfs),
-        OVERLAY if is_overlay_in_memory(there).unwrap_or(false) => Some(Volatile::Overlay),
+        TMPFS | RAMFS => Some(VolatileStorage::Tmpfs),
+        OVERLAY if is_overlay_in_memory(there).unwrap_or(false) => Some(VolatileStorage::Overlay),
         _ => None,
     }
 }

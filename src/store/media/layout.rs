@@ -46,7 +46,7 @@ pub(crate) const WAL_BYTES_MAX: u64 = 1 << 30;
 pub(crate) const BALLAST_BYTES_MAX: u64 = 2 << 30;
 
 /// The spare pages get the ballast's size divided by this number. Their blocks are not reserved.
-const SPARE_PART: u64 = 16;
+const SPARE_DIVISOR: u64 = 16;
 
 /// The smallest useful area of spare pages. A file whose area would be smaller has none.
 const SPARE_BYTES_MIN: u64 = 64 << 10;
@@ -82,7 +82,7 @@ impl Superblock {
 
     /// Where spare pages are: at the beginning of the ballast.
     pub(crate) fn spare_pages(&self) -> Range<u64> {
-        let bytes = (self.ballast_bytes / SPARE_PART / BLOCK_BYTES * BLOCK_BYTES).min(SPARE_BYTES_MAX);
+        let bytes = (self.ballast_bytes / SPARE_DIVISOR / BLOCK_BYTES * BLOCK_BYTES).min(SPARE_BYTES_MAX);
         let at = self.ballast_at();
         at..at + if bytes < SPARE_BYTES_MIN { 0 } else { bytes }
     }

@@ -4,15 +4,15 @@
 //! costs nothing. But a step fails if it exceeds the largest file, or the room of a disk without holes. So
 //! the store admits only as many messages as fit without such a step.
 
-use super::{Blocks, Media};
+use super::{BlockAllocation, Media};
 
 /// The most that redb adds to its region at once.
 const GROWTH_BYTES_MAX: u64 = 4 << 30;
 
 /// A measurement of a file and its disk, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Length {
-    blocks: Blocks,
+pub(super) struct LengthLimits {
+    blocks: BlockAllocation,
     /// The length of redb's region.
     region: u64,
     /// The longest region that the largest file allows.
@@ -21,9 +21,15 @@ pub(super) struct Length {
     disk_reserve: u64,
 }
 
-impl Length {
+impl LengthLimits {
     /// Measures the region that begins at `cold_at`, on a disk with `free` bytes.
-    pub(super) fn of(media: &dyn Media, blocks: Blocks, cold_at: u64, free: u64, disk_reserve: u64) -> Self {
+    pub(super) fn of(
+        media: &dyn Media,
+        blocks: BlockAllocation,
+        cold_at: u64,
+        free: u64,
+        disk_reserve: u64,
+    ) -> Self {
         let region = media.size().unwrap_or(0).saturating_sub(cold_at);
         let region_max = media.size_max().unwrap_or(u64::MAX).saturating_sub(cold_at);
         Self { blocks, region, region_max, free, disk_reserve }
@@ -36,9 +42,9 @@ impl Length {
         let growable = growable(self.room()).max(least).min(growable(self.region_max));
         let most = self.region.max(growable);
         match self.blocks {
-            Blocks::Sparse | Blocks::ByLength => most,
+            BlockAllocation::Sparse | BlockAllocation::ByLength => most,
             // Cap by the disk's free space: each write needs new blocks here, so free pages are no room.
-            Blocks::ByWrite => most.min(used.saturating_add(self.free)),
+            BlockAllocation::ByWrite => most.min(used.saturating_add(self.free)),
         }
     }
 
@@ -50,8 +56,8 @@ impl Length {
     /// The longest region for which the disk has room.
     fn room(&self) -> u64 {
         match self.blocks {
-            Blocks::Sparse => u64::MAX,
-            Blocks::ByLength | Blocks::ByWrite => {
+            BlockAllocation::Sparse => u64::MAX,
+            BlockAllocation::ByLength | BlockAllocation::ByWrite => {
                 self.region.saturating_add(self.free).saturating_sub(self.disk_reserve)
             }
         }
@@ -68,8 +74,8 @@ mod tests {
     use super::*;
 
     /// All in MiB, with the default reserve and ballast.
-    fn usable(blocks: Blocks, region: u64, used: u64, free: u64) -> u64 {
-        let length = Length {
+    fn usable(blocks: BlockAllocation, region: u64, used: u64, free: u64) -> u64 {
+        let length = LengthLimits {
             blocks,
             region: region << 20,
             region_max: u64::MAX,
@@ -81,25 +87,25 @@ mod tests {
 
     #[test]
     fn without_holes_a_region_counts_on_no_step_that_exceeds_the_disk() {
-        assert_eq!(usable(Blocks::ByLength, 64, 60, 200), 100);
-        assert_eq!(usable(Blocks::ByLength, 128, 70, 136), 128);
-        assert!(usable(Blocks::Sparse, 128, 70, 136) > 128 + 136);
+        assert_eq!(usable(BlockAllocation::ByLength, 64, 60, 200), 100);
+        assert_eq!(usable(BlockAllocation::ByLength, 128, 70, 136), 128);
+        assert!(usable(BlockAllocation::Sparse, 128, 70, 136) > 128 + 136);
     }
 
     #[test]
     fn a_large_disk_without_holes_loses_one_step_and_not_half() {
-        assert_eq!(usable(Blocks::ByLength, 64, 60, 1_000_000), 1_000_000 - 4096);
+        assert_eq!(usable(BlockAllocation::ByLength, 64, 60, 1_000_000), 1_000_000 - 4096);
     }
 
     #[test]
     fn an_empty_store_has_room_on_a_disk_that_is_smaller_than_the_reserve() {
-        assert_eq!(usable(Blocks::ByLength, 1, 0, 40), 24);
-        assert_eq!(usable(Blocks::ByWrite, 1, 0, 40), 24);
+        assert_eq!(usable(BlockAllocation::ByLength, 1, 0, 40), 24);
+        assert_eq!(usable(BlockAllocation::ByWrite, 1, 0, 40), 24);
     }
 
     #[test]
     fn free_pages_are_room_only_where_they_have_blocks() {
-        assert_eq!(usable(Blocks::ByLength, 128, 70, 5), 128);
-        assert_eq!(usable(Blocks::ByWrite, 128, 70, 5), 75);
+        assert_eq!(usable(BlockAllocation::ByLength, 128, 70, 5), 128);
+        assert_eq!(usable(BlockAllocation::ByWrite, 128, 70, 5), 75);
     }
 }

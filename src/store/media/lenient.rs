@@ -10,9 +10,9 @@ use crate::error::is_unreadable;
 
 /// A read-only view of a medium, in which unreadable blocks read as zeroes.
 #[derive(Debug)]
-pub(crate) struct Lenient(pub Arc<dyn Media>);
+pub(crate) struct LenientMedia(pub Arc<dyn Media>);
 
-impl Media for Lenient {
+impl Media for LenientMedia {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         match self.0.read_at(offset, buf) {
             Err(error) if is_unreadable(&error) => {}

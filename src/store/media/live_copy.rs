@@ -43,9 +43,9 @@ pub(crate) fn is_closed(first: &[u8; BLOCK_BYTES as usize]) -> bool {
 }
 
 /// Marks the medium as cleanly closed, provided that redb's header agrees.
-pub(crate) fn note_closed(media: &dyn Media) {
+pub(crate) fn record_closed(media: &dyn Media) {
     let superblock = Superblock::read(media).ok().filter(|found| !is_open(media, found));
-    media.note_closed(superblock.map(|found| found.epoch));
+    media.record_closed(superblock.map(|found| found.epoch));
 }
 
 /// Adds the medium's time of creation to a superblock's block.
@@ -82,7 +82,7 @@ pub(crate) fn closed_in(file: &File) -> Option<u64> {
     (len == raw.len()).then(|| u64::from_le_bytes(raw))
 }
 
-/// See [`Media::note_closed`].
+/// See [`Media::record_closed`].
 pub(crate) fn set_closed_in(file: &File, epoch: Option<u64>) {
     let _only_a_hint = match epoch {
         Some(epoch) => fsetxattr(file, CLOSED_ATTRIBUTE, &epoch.to_le_bytes(), XattrFlags::empty()),

@@ -9,7 +9,7 @@
 //! readers see them all the same until the cache forgets them, and the WAL's handle and the database's are
 //! notified once each.
 
-mod refusals;
+mod rejections;
 mod successor;
 
 use std::collections::BTreeSet;
@@ -17,12 +17,12 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Media;
-use super::changes::{Change, PAGE, apply, apply_part, copy_pages};
-pub use super::faults::CutStyle;
-use super::faults::{Errors, Power, comes_due, power_is_off};
+use super::changes::{PAGE, UnsyncedChange, apply, apply_part, copy_pages};
+pub use super::faults::PowerCutStyle;
+use super::faults::{PowerSupply, WriteBackErrors, comes_due, power_is_off};
 
 /// Called between two writes to the cold region, to let something else happen there.
-pub(crate) type Interlude = Arc<dyn Fn() + Send + Sync>;
+pub(crate) type WriteHook = Arc<dyn Fn() + Send + Sync>;
 
 #[derive(Clone, Default)]
 struct State {
@@ -30,18 +30,18 @@ struct State {
     now: Vec<u8>,
     /// The content as of the last sync.
     durable: Vec<u8>,
-    unsynced: Vec<Change>,
-    power: Power,
+    unsynced: Vec<UnsyncedChange>,
+    power: PowerSupply,
     /// Syncs until one fails.
     sync_error_in: Option<u64>,
-    errors: Errors,
+    errors: WriteBackErrors,
     /// Writes until the kernel's write-back drops pages, and whether a full disk is the cause.
     drops_in: (Option<u64>, bool),
     /// Whether readers still see pages that the write-back has dropped.
     is_stale: bool,
     /// Writes until one fails.
     write_error_in: Option<u64>,
-    refusals: refusals::Refusals,
+    rejections: rejections::WriteRejections,
     /// Syncs and writes that failed.
     failures: u64,
     /// Every nth sync reports success without writing anything.
@@ -54,11 +54,11 @@ struct State {
     used: BTreeSet<u64>,
     /// Pages that were ever written.
     written: BTreeSet<u64>,
-    interlude: Option<(u64, Interlude)>,
+    interlude: Option<(u64, WriteHook)>,
     /// The offsets of unreadable pages.
     unreadable: BTreeSet<u64>,
-    /// The hint of `note_unreadable`.
-    is_noted: bool,
+    /// The hint of `set_unreadable_marker`.
+    is_marked: bool,
     /// The offset of a byte that the next read gets wrong.
     misread: Option<u64>,
     /// The offset at which the next read fails.
@@ -67,7 +67,7 @@ struct State {
     is_moved: bool,
     /// Whether the disk was unplugged while the file was open.
     is_pulled_out: bool,
-    succession: successor::Succession,
+    succession: successor::PendingReplacement,
 }
 
 /// A simulated file in memory, into which tests inject faults.
@@ -137,7 +137,7 @@ impl State {
         if !is_full {
             self.failures += 1;
         }
-        self.errors = Errors { count: self.errors.count + 1, is_full, ..self.errors };
+        self.errors = WriteBackErrors { count: self.errors.count + 1, is_full, ..self.errors };
     }
 
     /// Drops about half of the unsynced pages, a different half each time.
@@ -152,20 +152,20 @@ impl State {
         self.power.burn()?;
         if comes_due(&mut self.sync_error_in) {
             self.drop_some_pages(false);
-            return self.errors.tell(handle);
+            return self.errors.report(handle);
         }
         self.syncs += 1;
         if self.lie_every.is_some_and(|n| self.syncs.is_multiple_of(n)) {
             return Ok(());
         }
         self.write_back(|_| true);
-        self.errors.tell(handle)
+        self.errors.report(handle)
     }
 }
 
 impl SimMedia {
     /// A medium that holds `image`, all of it durable.
-    pub fn holding(image: Vec<u8>) -> Self {
+    pub fn from_image(image: Vec<u8>) -> Self {
         let used: BTreeSet<u64> = (0..(image.len() as u64).div_ceil(PAGE)).collect();
         let written = used.clone();
         let state = State { now: image.clone(), durable: image, used, written, ..State::default() };
@@ -313,23 +313,25 @@ impl SimMedia {
     }
 
     /// Calls `interlude` after each write at or behind `from`, but not from inside itself.
-    pub(crate) fn set_interlude(&self, from: u64, interlude: Option<Interlude>) {
+    pub(crate) fn set_interlude(&self, from: u64, interlude: Option<WriteHook>) {
         self.state().interlude = interlude.map(|call| (from, call));
     }
 
     /// The medium as it is after a power cut. `random` decides which unsynced changes survive.
-    pub fn after_power_cut(&self, style: CutStyle, random: &mut dyn FnMut() -> u64) -> Self {
+    pub fn after_power_cut(&self, style: PowerCutStyle, random: &mut dyn FnMut() -> u64) -> Self {
         let state = self.state();
         let mut image = state.durable.clone();
         for change in &state.unsynced {
             match change {
-                Change::SetLen(_) if random().is_multiple_of(2) => {}
-                Change::SetLen(_) => apply(&mut image, change),
-                Change::Write { offset, data } => apply_part(&mut image, *offset, data, style, random),
+                UnsyncedChange::SetLen(_) if random().is_multiple_of(2) => {}
+                UnsyncedChange::SetLen(_) => apply(&mut image, change),
+                UnsyncedChange::Write { offset, data } => {
+                    apply_part(&mut image, *offset, data, style, random)
+                }
             }
         }
-        let after = Self::holding(image);
-        after.state().is_noted = state.is_noted;
+        let after = Self::from_image(image);
+        after.state().is_marked = state.is_marked;
         after
     }
 
@@ -346,10 +348,13 @@ impl SimMedia {
             rival_races: state.rival_races,
             used: state.used.clone(),
             written: state.written.clone(),
-            is_noted: state.is_noted,
+            is_marked: state.is_marked,
             is_stale: state.is_stale,
             // Report a write-back error to the new handles only if no handle has seen it yet, as Linux does.
-            errors: Errors { told: [state.errors.told[0].max(state.errors.told[1]); 2], ..state.errors },
+            errors: WriteBackErrors {
+                reported: [state.errors.reported[0].max(state.errors.reported[1]); 2],
+                ..state.errors
+            },
             ..State::default()
         };
         Self { state: Mutex::new(kept), unlinked: Mutex::default() }
@@ -435,11 +440,11 @@ impl Media for SimMedia {
         let interlude = {
             let mut state = self.state();
             state.check()?;
-            state.refusals.count_write()?;
+            state.rejections.count_write()?;
             state.use_pages(offset, data.len() as u64)?;
             if comes_due(&mut state.write_error_in) {
                 state.failures += 1;
-                let change = Change::Write { offset, data: data[..data.len() / 2].to_vec() };
+                let change = UnsyncedChange::Write { offset, data: data[..data.len() / 2].to_vec() };
                 apply(&mut state.now, &change);
                 state.unsynced.push(change);
                 return Err(io::Error::other("the medium failed"));
@@ -447,7 +452,7 @@ impl Media for SimMedia {
             let end = offset + data.len() as u64;
             state.written.extend(offset / PAGE..end.div_ceil(PAGE));
             state.unreadable.retain(|page| *page < offset || page + PAGE > end);
-            let change = Change::Write { offset, data: data.to_vec() };
+            let change = UnsyncedChange::Write { offset, data: data.to_vec() };
             apply(&mut state.now, &change);
             state.unsynced.push(change);
             if comes_due(&mut state.drops_in.0) {
@@ -499,8 +504,8 @@ impl Media for SimMedia {
             state.used.retain(|page| page * PAGE < len);
             state.race_with_rival();
         }
-        apply(&mut state.now, &Change::SetLen(len));
-        state.unsynced.push(Change::SetLen(len));
+        apply(&mut state.now, &UnsyncedChange::SetLen(len));
+        state.unsynced.push(UnsyncedChange::SetLen(len));
         state.written.retain(|page| page * PAGE < len);
         state.power.burn()
     }
@@ -557,15 +562,15 @@ impl Media for SimMedia {
         Ok(scratch)
     }
 
-    fn note_unreadable(&self, unreadable: bool) {
+    fn set_unreadable_marker(&self, unreadable: bool) {
         let mut state = self.state();
         if state.check().is_ok() {
-            state.is_noted = unreadable;
+            state.is_marked = unreadable;
         }
     }
 
-    fn is_noted_unreadable(&self) -> bool {
-        self.state().is_noted
+    fn has_unreadable_marker(&self) -> bool {
+        self.state().is_marked
     }
 
     fn is_in_place(&self) -> bool {

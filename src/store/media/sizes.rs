@@ -10,14 +10,14 @@ use super::{RealFile, UNFINISHED_SUFFIX, with_suffix};
 
 /// The disk space of a new store.
 #[derive(Clone, Copy, Debug)]
-pub struct EmptyStore {
+pub struct EmptyStoreSize {
     /// The size of the write-ahead log.
     pub wal_bytes: u64,
     /// The bound on the batches that wait for the writer.
     pub queue_bytes_max: u64,
 }
 
-impl EmptyStore {
+impl EmptyStoreSize {
     /// The bytes that no backlog can use: the write-ahead log and the ballast.
     pub fn fixed_bytes(&self) -> u64 {
         self.wal_bytes + self.ballast_bytes()

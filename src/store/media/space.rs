@@ -6,7 +6,7 @@
 //!
 //! The *ballast* is a range of allocated, unwritten blocks between the WAL and redb, as large as the WAL
 //! and the writer's queue. It is released piece by piece to writes that find no space, and allocated again as
-//! soon as possible. Half of it is the [`Room::reserve`]. The other half is for the store itself: deleting
+//! soon as possible. Half of it is the [`MessageSpace::reserve`]. The other half is for the store itself: deleting
 //! needs pages too.
 //!
 //! Another program may keep the disk full, and take each block that is released before this file can use it.
@@ -15,35 +15,35 @@
 //! - The *headroom* is the part of redb's region that redb will probably write next. Its blocks are allocated
 //!   in advance, so an empty store can work without the ballast.
 //! - A start keeps the ballast that the last run has left.
-//! - While the disk is [nearly full](Space::is_nearly_full), blocks are released only for a write that has
-//!   found no space, to keep `disk_max`, and beyond the [kept pages](Space::kept_bytes).
+//! - While the disk is [nearly full](FileSpace::is_nearly_full), blocks are released only for a write that has
+//!   found no space, to keep `disk_max`, and beyond the [kept pages](FileSpace::kept_bytes).
 //!
-//! A file system without holes has no ballast or headroom to release. [`Length`] bounds the file there.
+//! A file system without holes has no ballast or headroom to release. [`LengthLimits`] bounds the file there.
 
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tidegate_model::storage::Room;
+use tidegate_model::storage::MessageSpace;
 
 use super::layout::{BLOCK_BYTES, Superblock};
-use super::length::Length;
-use super::{Blocks, Media};
+use super::length::LengthLimits;
+use super::{BlockAllocation, Media};
 
 /// The reserve is half of the ballast, plus the file's space divided by this number.
-const RESERVE_PART: u64 = 128;
+const RESERVE_DIVISOR: u64 = 128;
 /// A write that finds no space gets at least the ballast's size divided by this number, which bounds its
 /// attempts. The piece is small because another program may take whatever the write leaves of it.
-const PIECE_PART: u64 = 1024;
+const PIECE_DIVISOR: u64 = 1024;
 /// The smallest piece of free pages that is moved to the ballast at once. Pieces limit what another program
 /// can take between release and allocation. A piece is otherwise half as large as the ballast so far.
 const REFILL_BYTES_MIN: u64 = 16 << 10;
 /// Refilling the ballast stops once other programs have taken this many of the released bytes, unless
-/// [a removal keeps failing](Space::note_failed_removal).
+/// [a removal keeps failing](FileSpace::record_failed_removal).
 const REFILL_LOST_BYTES_MAX: u64 = 128 << 10;
 /// The headroom advances in steps of its length divided by this number, because each step costs a write.
-const HEADROOM_STEP_PART: u64 = 4;
+const HEADROOM_STEP_DIVISOR: u64 = 4;
 /// A disk with less free space is nearly full, however small `disk_reserve` is.
 const FREE_BYTES_MIN: u64 = 512 << 10;
 /// On a nearly full disk a file keeps this many bytes of free pages, or twice its ballast if that is more.
@@ -65,13 +65,13 @@ pub(crate) struct PageCount {
 }
 
 /// Calls its argument with the free ranges of redb's region, until that returns `false`.
-pub(crate) type EachFree<'a> = &'a dyn Fn(&mut dyn FnMut(Range<u64>) -> bool);
+pub(crate) type FreeRangeVisitor<'a> = &'a dyn Fn(&mut dyn FnMut(Range<u64>) -> bool);
 
 /// The space accounting of one file.
 #[derive(Debug)]
-pub struct Space {
+pub struct FileSpace {
     media: Arc<dyn Media>,
-    blocks: Blocks,
+    blocks: BlockAllocation,
     cold_at: u64,
     /// The file offsets of the spare pages, which lie at the start of the ballast and are never reserved.
     spare_pages: Range<u64>,
@@ -91,7 +91,7 @@ pub struct Space {
 #[derive(Debug, Default)]
 struct State {
     /// Bytes at the beginning of the ballast whose blocks are reserved.
-    held: u64,
+    reserved: u64,
     /// The bytes that the file may keep when other programs use up the disk's reserve.
     owned: u64,
     /// The number of pieces of free pages that unfinished passes have punched out, and that the next one
@@ -121,7 +121,7 @@ struct Disk {
     free: u64,
 }
 
-impl Space {
+impl FileSpace {
     /// Starts the accounting for the file that `superblock` describes, with the ballast that it already has.
     pub fn new(
         media: Arc<dyn Media>,
@@ -142,9 +142,9 @@ impl Space {
             is_stale: AtomicBool::new(true),
             polled_free: AtomicU64::new(u64::MAX),
         };
-        let held = space.find_ballast();
-        let taken = space.media.occupied().unwrap_or(0).saturating_sub(held);
-        *space.state() = State { held, owned: taken + superblock.ballast_bytes, ..State::default() };
+        let reserved = space.find_ballast();
+        let taken = space.media.occupied().unwrap_or(0).saturating_sub(reserved);
+        *space.state() = State { reserved, owned: taken + superblock.ballast_bytes, ..State::default() };
         space
     }
 
@@ -170,7 +170,7 @@ impl Space {
     pub(crate) fn kept_bytes(&self) -> u64 {
         // Count a shortage at the last poll too, because the first blocks that a compaction frees end it.
         let is_short = self.was_nearly_full() || self.is_nearly_full();
-        if !is_short || self.blocks == Blocks::ByWrite {
+        if !is_short || self.blocks == BlockAllocation::ByWrite {
             return 0;
         }
         KEPT_BYTES_MIN.max(2 * self.ballast_bytes())
@@ -198,7 +198,7 @@ impl Space {
         if end <= size {
             return Ok(());
         }
-        if self.blocks == Blocks::ByLength {
+        if self.blocks == BlockAllocation::ByLength {
             // Count the file's allocated blocks as room too: on FAT the headroom may lie behind its end.
             let most = self.media.occupied()?.max(size).saturating_add(self.media.free_space()?);
             if end > most {
@@ -217,13 +217,13 @@ impl Space {
 
     /// The room, as of the last [`poll`](Self::poll), if `more` bytes are in use beside redb's pages. Does
     /// not touch the disk.
-    pub fn room(&self, more: u64) -> Room {
+    pub fn room(&self, more: u64) -> MessageSpace {
         let most = self.pages_max.load(Ordering::Relaxed);
         // Keep at most half of the bound for the ballast, so that an empty file always takes messages.
         let kept = self.ballast_bytes().min(self.file_bytes_max.saturating_sub(self.spare_pages.end) / 2);
-        let total = most.saturating_sub(kept + most / RESERVE_PART);
+        let total = most.saturating_sub(kept + most / RESERVE_DIVISOR);
         let used = self.pages.load(Ordering::Relaxed).saturating_add(more);
-        Room { used, total, reserve: most.saturating_sub(kept / 2) - total }
+        MessageSpace { used, total, reserve: most.saturating_sub(kept / 2) - total }
     }
 
     /// Whether the file has room for `more` bytes, if necessary by releasing the ballast.
@@ -238,31 +238,31 @@ impl Space {
 
     /// Records the pages in use after a commit of redb. Without a `count`, all pages that were ever written
     /// count as used.
-    pub(crate) fn note_pages(&self, count: Option<PageCount>) {
+    pub(crate) fn record_pages(&self, count: Option<PageCount>) {
         let mut state = self.state();
         state.is_drained = false;
         let written =
-            || self.media.occupied().unwrap_or(0).saturating_sub(self.spare_pages.start + state.held);
+            || self.media.occupied().unwrap_or(0).saturating_sub(self.spare_pages.start + state.reserved);
         self.pages.store(count.map_or_else(written, |count| count.used_bytes), Ordering::Relaxed);
         self.is_stale.store(count.is_none_or(|count| count.is_pinned), Ordering::Relaxed);
     }
 
     /// Records that the commit which was just counted has removed segments. Only the next one lists their
     /// pages as free, and until then their blocks can go neither to the ballast nor back to the disk.
-    pub(crate) fn note_removal(&self) {
+    pub(crate) fn record_removal(&self) {
         self.is_stale.store(true, Ordering::Relaxed);
     }
 
     /// Records that a checkpoint which adds no message has found no space. Only such a checkpoint can end a
     /// shortage, and each failure loses blocks to other programs. So each repetition doubles what the next
     /// refill may lose, before many small refills have lost all free pages.
-    pub(crate) fn note_failed_removal(&self) {
+    pub(crate) fn record_failed_removal(&self) {
         let mut state = self.state();
         state.failed_removals = state.failed_removals.saturating_add(1);
     }
 
     /// Records that a checkpoint has found the space that it needs.
-    pub(crate) fn note_checkpoint(&self) {
+    pub(crate) fn record_checkpoint(&self) {
         self.state().failed_removals = 0;
     }
 
@@ -270,7 +270,7 @@ impl Space {
     pub fn poll(&self, scratch_bytes: u64, need: u64) {
         let mut state = self.state();
         let Ok(mut disk) = self.measure(&mut state, scratch_bytes) else { return };
-        self.pages_max.store(self.usable_bytes(disk, state.held), Ordering::Relaxed);
+        self.pages_max.store(self.usable_bytes(disk, state.reserved), Ordering::Relaxed);
         self.polled_free.store(disk.free, Ordering::Relaxed);
         if self.allocate_headroom(&mut state, disk, need) {
             disk = self.measure(&mut state, scratch_bytes).unwrap_or(disk);
@@ -282,9 +282,9 @@ impl Space {
             let left = bound.saturating_sub(disk.taken.saturating_add(need));
             left.min(self.ballast_bytes()) / BLOCK_BYTES * BLOCK_BYTES
         };
-        if state.held > left(disk.ceiling) {
+        if state.reserved > left(disk.ceiling) {
             self.shrink_ballast(&mut state, left(disk.ceiling));
-        } else if state.held < left(disk.limit) {
+        } else if state.reserved < left(disk.limit) {
             self.grow_ballast(&mut state, left(disk.limit));
         }
     }
@@ -296,7 +296,7 @@ impl Space {
         let mut state = self.state();
         let Ok(disk) = self.measure(&mut state, scratch_bytes) else { return 0 };
         if self.is_scarce(disk.free) {
-            return (disk.taken + state.held + need.min(disk.free)).saturating_sub(self.file_bytes_max);
+            return (disk.taken + state.reserved + need.min(disk.free)).saturating_sub(self.file_bytes_max);
         }
         (disk.taken + self.ballast_bytes()).saturating_add(need).saturating_sub(disk.limit)
     }
@@ -304,7 +304,7 @@ impl Space {
     /// Punches out `bytes` of the free ranges that `each_free` passes to its argument, until that returns
     /// `false`. The headroom stays, as far as it leaves room for `need` more bytes. Returns whether the file
     /// has shrunk.
-    pub(crate) fn give_back(&self, bytes: u64, need: u64, each_free: EachFree<'_>) -> bool {
+    pub(crate) fn give_back(&self, bytes: u64, need: u64, each_free: FreeRangeVisitor<'_>) -> bool {
         let mut state = self.state();
         let spared = self.headroom(need);
         if state.spared != spared {
@@ -353,27 +353,27 @@ impl Space {
     /// Moves blocks from free pages to the ballast, until the ballast is complete or another program has
     /// taken too many of the released blocks. This is for a nearly full disk, after a write has found no
     /// space. redb must not be in use. Returns whether the file may have changed.
-    pub(crate) fn refill_ballast(&self, each_free: EachFree<'_>) -> bool {
+    pub(crate) fn refill_ballast(&self, each_free: FreeRangeVisitor<'_>) -> bool {
         let mut state = self.state();
-        if state.held == self.ballast_bytes() {
+        if state.reserved == self.ballast_bytes() {
             return false;
         }
         state.headroom = 0..0;
         let repetitions = state.failed_removals.saturating_sub(1);
         let lost_max = REFILL_LOST_BYTES_MAX.saturating_mul(2_u64.saturating_pow(repetitions));
-        let goes_on = |held, lost| held < self.ballast_bytes() && lost < lost_max;
+        let goes_on = |reserved, lost| reserved < self.ballast_bytes() && lost < lost_max;
         let mut lost = 0;
         each_free(&mut |free| {
             let mut end = free.end;
-            while goes_on(state.held, lost) && end > free.start {
-                let piece = (state.held / 2).max(REFILL_BYTES_MIN).next_multiple_of(BLOCK_BYTES);
+            while goes_on(state.reserved, lost) && end > free.start {
+                let piece = (state.reserved / 2).max(REFILL_BYTES_MIN).next_multiple_of(BLOCK_BYTES);
                 let bytes = piece.min(end - free.start);
                 end -= bytes;
                 lost += self.move_to_ballast(&mut state, || self.media.release(self.cold_at + end, bytes));
             }
-            goes_on(state.held, lost)
+            goes_on(state.reserved, lost)
         });
-        if goes_on(state.held, lost) {
+        if goes_on(state.reserved, lost) {
             // Set the file's length again to free the headroom behind its end, which cannot be punched out.
             self.move_to_ballast(&mut state, || self.media.set_len(self.media.size()?));
         }
@@ -395,23 +395,23 @@ impl Space {
     /// Gives all of the ballast back. Returns whether that has made room.
     pub fn release(&self) -> bool {
         let mut state = self.state();
-        let held = std::mem::take(&mut state.held);
+        let reserved = std::mem::take(&mut state.reserved);
         state.headroom = 0..0;
         // Punch out the whole ballast, even what is not counted: a start on a full disk may not have recognized
         // its blocks. A medium that cannot punch holes keeps them, and loses nothing.
         let freed = self.freed_by(|| self.media.release(self.spare_pages.end, self.ballast_bytes()));
-        freed.is_ok_and(|freed| freed > 0 || held > 0)
+        freed.is_ok_and(|freed| freed > 0 || reserved > 0)
     }
 
     /// Releases a piece of the ballast for a write of `bytes`. Returns `false` if no ballast is left.
     pub(crate) fn release_for(&self, bytes: u64) -> bool {
         let mut state = self.state();
-        if state.held == 0 {
+        if state.reserved == 0 {
             drop(state);
             return self.release();
         }
-        let piece = bytes.max(self.ballast_bytes() / PIECE_PART).next_multiple_of(BLOCK_BYTES);
-        let left = state.held.saturating_sub(piece);
+        let piece = bytes.max(self.ballast_bytes() / PIECE_DIVISOR).next_multiple_of(BLOCK_BYTES);
+        let left = state.reserved.saturating_sub(piece);
         self.shrink_ballast(&mut state, left);
         true
     }
@@ -466,7 +466,7 @@ impl Space {
         while bytes > room / 2 {
             bytes /= 2;
         }
-        let step = (bytes / HEADROOM_STEP_PART / BLOCK_BYTES).max(1) * BLOCK_BYTES;
+        let step = (bytes / HEADROOM_STEP_DIVISOR / BLOCK_BYTES).max(1) * BLOCK_BYTES;
         let start = used / step * step;
         start..start + bytes / BLOCK_BYTES * BLOCK_BYTES
     }
@@ -496,11 +496,11 @@ impl Space {
     /// again.
     fn move_to_ballast(&self, state: &mut State, release: impl FnOnce() -> io::Result<()>) -> u64 {
         let freed = self.freed_by(release).unwrap_or(0);
-        let wanted = (state.held + freed / BLOCK_BYTES * BLOCK_BYTES).min(self.ballast_bytes());
-        if wanted > state.held {
+        let wanted = (state.reserved + freed / BLOCK_BYTES * BLOCK_BYTES).min(self.ballast_bytes());
+        if wanted > state.reserved {
             self.grow_ballast(state, wanted);
         }
-        wanted - state.held
+        wanted - state.reserved
     }
 
     fn freed_by(&self, release: impl FnOnce() -> io::Result<()>) -> io::Result<u64> {
@@ -514,7 +514,7 @@ impl Space {
         let free = self.media.free_space()?;
         let pool = occupied.saturating_add(free);
         let reserve = self.disk_reserve_bytes;
-        let taken = occupied.saturating_sub(state.held);
+        let taken = occupied.saturating_sub(state.reserved);
         let share = pool.saturating_sub(reserve);
         if free >= reserve {
             // Let the file's claim shrink only if space is plentiful: else it keeps what it has given back.
@@ -529,35 +529,38 @@ impl Space {
     }
 
     /// The most bytes that redb's pages and the ballast may use together. On a disk without free space only
-    /// half of the `held` ballast counts, since another program races for each piece of it. An empty file
+    /// half of the `reserved` ballast counts, since another program races for each piece of it. An empty file
     /// still takes messages.
-    fn usable_bytes(&self, disk: Disk, held: u64) -> u64 {
+    fn usable_bytes(&self, disk: Disk, reserved: u64) -> u64 {
         let used = self.pages.load(Ordering::Relaxed);
         let by_length = self.length(disk.free).usable_bytes(used, self.ballast_bytes());
         let most = disk.limit.saturating_sub(self.spare_pages.end).min(by_length);
         if disk.free >= FREE_BYTES_MIN {
             return most;
         }
-        most.saturating_sub(held / 2).max(most.min(self.ballast_bytes()))
+        most.saturating_sub(reserved / 2).max(most.min(self.ballast_bytes()))
     }
 
-    fn length(&self, free: u64) -> Length {
-        Length::of(&*self.media, self.blocks, self.cold_at, free, self.disk_reserve_bytes)
+    fn length(&self, free: u64) -> LengthLimits {
+        LengthLimits::of(&*self.media, self.blocks, self.cold_at, free, self.disk_reserve_bytes)
     }
 
     fn shrink_ballast(&self, state: &mut State, to: u64) {
-        if to < state.held {
-            let _ = self.media.release(self.spare_pages.end + to, state.held - to);
-            state.held = to;
+        if to < state.reserved {
+            let _ = self.media.release(self.spare_pages.end + to, state.reserved - to);
+            state.reserved = to;
         }
     }
 
     fn grow_ballast(&self, state: &mut State, to: u64) {
-        debug_assert!(state.held < to && to <= self.ballast_bytes(), "the ballast grows within its range");
-        let at = self.spare_pages.end + state.held;
-        let bytes = to - state.held;
+        debug_assert!(
+            state.reserved < to && to <= self.ballast_bytes(),
+            "the ballast grows within its range"
+        );
+        let at = self.spare_pages.end + state.reserved;
+        let bytes = to - state.reserved;
         match self.media.reserve(at, bytes) {
-            Ok(()) => state.held = to,
+            Ok(()) => state.reserved = to,
             // Release the range after a failure, because a part of it may have been reserved.
             Err(_) => drop(self.media.release(at, bytes)),
         }

@@ -22,17 +22,17 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
-use tidegate_model::storage::{Op, Row, Salvage, Space, Target};
+use tidegate_model::storage::{EnqueueTarget, Op, Row, RowSpace, SalvageInfo};
 use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{DeliveryOptions, Message, QueueId, Seq};
 
-use crate::cold::Cold;
+use crate::cold::ColdTier;
 use crate::error::StoreError;
-use crate::hot::Hot;
+use crate::hot::HotTier;
 use crate::hot::queue::{HotQueue, Inconsistency, SKIPPED_MAX};
-use crate::hot::sums::Sums;
+use crate::hot::sums::HotTotals;
 use crate::wal::Wal;
-use crate::wal::record::{Item, Lsn, decode_body};
+use crate::wal::record::{Lsn, RecordItem, decode_body};
 
 /// The smallest size of an enqueue in a record.
 const ENQUEUE_BYTES_MIN: u64 = 8;
@@ -44,13 +44,13 @@ const VERSION: u8 = 1;
 
 /// The result of salvaging a WAL.
 #[derive(Debug)]
-pub(crate) struct Salvaged {
+pub(crate) struct WalSalvageResult {
     /// A lower bound on the messages that are lost.
     pub messages: u64,
     /// Where the last gap ends.
     pub through: Lsn,
     /// What the broker needs to repair its own state.
-    pub salvage: Salvage,
+    pub salvage: SalvageInfo,
 }
 
 /// A sound record behind a gap.
@@ -68,17 +68,17 @@ struct Record {
 /// If the medium fails, or a sound record contradicts the state in a way that no gap explains.
 pub(crate) fn salvage(
     wal: &mut Wal,
-    hot: &mut Hot,
-    cold: &Cold,
+    hot: &mut HotTier,
+    cold: &ColdTier,
     stored: &[Row],
     first_new: QueueId,
-) -> Result<Option<Salvaged>, StoreError> {
+) -> Result<Option<WalSalvageResult>, StoreError> {
     let records = records_behind_gaps(wal)?;
     if records.is_empty() && !hot.queues.values().any(|queue| settled_end(queue) > queue.tail) {
         return Ok(None);
     }
     let moving: HashSet<QueueId> =
-        keys_of(Space::Moving, stored, hot).filter_map(|key| id_of(&key)).collect();
+        keys_of(RowSpace::Moving, stored, hot).filter_map(|key| id_of(&key)).collect();
     let uncommitted = uncommitted(&records, moving.clone())?;
     if !records.is_empty() {
         end_stored_qos2_states(cold, hot)?;
@@ -95,14 +95,14 @@ pub(crate) fn salvage(
         }
     }
     let through = records.iter().rfind(|record| record.gap_bytes > 0).map_or(wal.head(), |last| last.lsn);
-    replay.finish(wal.head()).map(|(messages, salvage)| Some(Salvaged { messages, through, salvage }))
+    replay.finish(wal.head()).map(|(messages, salvage)| Some(WalSalvageResult { messages, through, salvage }))
 }
 
 /// Deletes the checkpoint's inbound QoS 2 states, which are older than any gap. They are read from the file,
 /// because opening may have deferred them.
-fn end_stored_qos2_states(cold: &Cold, hot: &mut Hot) -> Result<(), StoreError> {
+fn end_stored_qos2_states(cold: &ColdTier, hot: &mut HotTier) -> Result<(), StoreError> {
     cold.for_each_row(|space, key, _| {
-        if space == Space::InboundQos2 {
+        if space == RowSpace::InboundQos2 {
             hot.rows.insert((space, key.into()), None);
         }
     })
@@ -129,8 +129,8 @@ fn uncommitted(
     for record in records {
         decode_body(&record.body, |item| {
             match item {
-                Item::Op(Op::Put { space: Space::Moving, key, .. }) => moving.extend(id_of(&key)),
-                Item::Op(Op::Delete { space: Space::Moving, key }) => {
+                RecordItem::Op(Op::Put { space: RowSpace::Moving, key, .. }) => moving.extend(id_of(&key)),
+                RecordItem::Op(Op::Delete { space: RowSpace::Moving, key }) => {
                     if let Some(id) = id_of(&key)
                         && !moving.remove(&id)
                     {
@@ -166,7 +166,7 @@ struct Findings {
 }
 
 struct Replay<'a> {
-    hot: &'a mut Hot,
+    hot: &'a mut HotTier,
     first_new: QueueId,
     /// Queues of committed transactions.
     moving: HashSet<QueueId>,
@@ -183,9 +183,9 @@ impl Replay<'_> {
         let mut ops = Vec::new();
         decode_body(&record.body, |item| {
             match item {
-                Item::Op(op) => ops.push(op),
-                Item::Wall(wall) => self.hot.newest_wall = self.hot.newest_wall.max(wall),
-                Item::Skip => {}
+                RecordItem::Op(op) => ops.push(op),
+                RecordItem::Wall(wall) => self.hot.newest_wall = self.hot.newest_wall.max(wall),
+                RecordItem::Skip => {}
             }
             Ok::<(), StoreError>(())
         })?;
@@ -209,8 +209,8 @@ impl Replay<'_> {
         self.found.gap_bytes += bytes;
         self.found.continued.clear();
         self.found.interrupted.extend(&self.moving);
-        let stale: Vec<_> = keys_of(Space::InboundQos2, &[], self.hot).collect();
-        self.hot.rows.extend(stale.into_iter().map(|key| ((Space::InboundQos2, key), None)));
+        let stale: Vec<_> = keys_of(RowSpace::InboundQos2, &[], self.hot).collect();
+        self.hot.rows.extend(stale.into_iter().map(|key| ((RowSpace::InboundQos2, key), None)));
     }
 
     /// Finds the enqueues of transactions whose commit is lost: their indexes, with the transaction's queue.
@@ -246,14 +246,14 @@ impl Replay<'_> {
             }
             Op::CreateQueue { queue } => drop(self.found.continued.insert(*queue)),
             Op::DeleteQueue { queue } => return self.delete_queue(*queue, lsn),
-            Op::Put { space: Space::Moving, key, .. } => match id_of(key) {
+            Op::Put { space: RowSpace::Moving, key, .. } => match id_of(key) {
                 Some(id) if self.uncommitted.contains_key(&id) => return Ok(()),
                 id => self.moving.extend(id),
             },
-            Op::Put { space: Space::Prepared, key, .. } => {
+            Op::Put { space: RowSpace::Prepared, key, .. } => {
                 self.found.prepared_later.extend(key.first_chunk().copied().map(u32::from_be_bytes));
             }
-            Op::Delete { space: Space::Moving, key } => match id_of(key) {
+            Op::Delete { space: RowSpace::Moving, key } => match id_of(key) {
                 Some(id) if self.is_unfinished(id) => return Ok(()),
                 Some(id) => {
                     self.moving.remove(&id);
@@ -286,7 +286,7 @@ impl Replay<'_> {
         let tail = self.hot.queues.get(&id).map(|queue| queue.tail);
         let Some((messages, tail)) = self.uncommitted.remove(&id).zip(tail) else { return Ok(false) };
         for (seq, message) in (tail..).zip(messages) {
-            let targets = [Target { queue: id, seq, options: DeliveryOptions::default() }];
+            let targets = [EnqueueTarget { queue: id, seq, options: DeliveryOptions::default() }];
             self.hot.apply(Op::Enqueue { message, targets: targets.into_iter().collect() }, lsn, true)?;
         }
         Ok(true)
@@ -328,7 +328,7 @@ impl Replay<'_> {
 
     fn change<T>(&mut self, id: QueueId, work: impl FnOnce(&mut HotQueue) -> T) -> Option<T> {
         let queue = self.hot.queues.get_mut(&id)?;
-        let before = Sums::of(queue);
+        let before = HotTotals::of(queue);
         let done = work(queue);
         self.hot.sums.change(before, queue);
         self.hot.touch(id);
@@ -371,7 +371,7 @@ impl Replay<'_> {
     }
 
     /// Returns a lower bound on the lost messages, and what the broker has to know.
-    fn finish(mut self, head: Lsn) -> Result<(u64, Salvage), StoreError> {
+    fn finish(mut self, head: Lsn) -> Result<(u64, SalvageInfo), StoreError> {
         // Advance each tail past its settled numbers, so that new messages do not reuse them (I2): a checkpoint
         // knows of settlements beyond its place in the WAL.
         let ahead = self.hot.queues.iter().filter(|(_, queue)| settled_end(queue) > queue.tail);
@@ -400,11 +400,11 @@ impl Replay<'_> {
         let moves = self.moving.iter().filter_map(|id| self.hot.queues.get(id));
         let messages = messages.saturating_sub(moves.map(|queue| queue.total().0).sum::<u64>());
         let Findings { continued, prepared_later, .. } = self.found;
-        let salvage = Salvage {
+        let salvage = SalvageInfo {
             first_new: self.first_new,
             continued: continued.into_iter().collect(),
             prepared_later: prepared_later.into_iter().collect(),
-            ..Salvage::default()
+            ..SalvageInfo::default()
         };
         Ok((messages, salvage))
     }
@@ -429,20 +429,20 @@ fn settled_end(queue: &HotQueue) -> Seq {
 }
 
 /// The keys of all rows in `space`, with the WAL's changes.
-fn keys_of<'a>(space: Space, stored: &'a [Row], hot: &'a Hot) -> impl Iterator<Item = Box<[u8]>> + 'a {
+fn keys_of<'a>(space: RowSpace, stored: &'a [Row], hot: &'a HotTier) -> impl Iterator<Item = Box<[u8]>> + 'a {
     let old = stored.iter().filter(move |row| row.0 == space).map(|row| row.1.clone());
     let old = old.filter(move |key| !hot.rows.contains_key(&(space, key.clone())));
     let new = hot.rows.iter().filter(move |((of, _), value)| *of == space && value.is_some());
     old.chain(new.map(|((_, key), _)| key.clone()))
 }
 
-/// The queue that a key of [`Space::Moving`] names.
+/// The queue that a key of [`RowSpace::Moving`] names.
 fn id_of(key: &[u8]) -> Option<QueueId> {
     key.try_into().ok().map(|raw| QueueId(u32::from_be_bytes(raw)))
 }
 
 /// The stored form: a version, `first_new`, and the two sets, each with its length; all varints.
-pub(crate) fn encode_salvage(salvage: &Salvage) -> Box<[u8]> {
+pub(crate) fn encode_salvage(salvage: &SalvageInfo) -> Box<[u8]> {
     let sets: [Vec<u32>; 2] =
         [salvage.continued.iter().map(|id| id.0).collect(), salvage.prepared_later.iter().copied().collect()];
     let mut out = vec![VERSION];
@@ -457,14 +457,14 @@ pub(crate) fn encode_salvage(salvage: &Salvage) -> Box<[u8]> {
 }
 
 /// Decodes what [`encode_salvage`] wrote. The field `gone` is filled from the settled runs in `hot`.
-pub(crate) fn decode_salvage(raw: &[u8], hot: &Hot) -> Option<Salvage> {
+pub(crate) fn decode_salvage(raw: &[u8], hot: &HotTier) -> Option<SalvageInfo> {
     let mut rest = raw.strip_prefix(&[VERSION])?;
     let mut next = || take_varint(&mut rest).and_then(|number| u32::try_from(number).ok());
     let first_new = QueueId(next()?);
     let mut set = || (0..next()?).map(|_| next()).collect::<Option<Vec<u32>>>();
     let runs =
         hot.queues.iter().flat_map(|(id, queue)| queue.runs.iter().map(|(at, end)| ((*id, *at), *end)));
-    Some(Salvage {
+    Some(SalvageInfo {
         first_new,
         gone: runs.collect(),
         continued: set()?.into_iter().map(QueueId).collect(),

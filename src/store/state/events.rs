@@ -10,7 +10,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use tidegate_model::limits::PAGES_EXCESS_BYTES_HIGH;
 use tidegate_model::{Page, PageRequest, StoreEvent};
 
-use super::Notify;
+use super::EventNotifier;
 
 /// The queue of events from the store's threads to the driver.
 pub struct EventQueue {
@@ -18,7 +18,7 @@ pub struct EventQueue {
     /// Wakes the loader.
     room: Condvar,
     notified: AtomicBool,
-    notify: Notify,
+    notify: EventNotifier,
 }
 
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl Waiting {
 
 impl EventQueue {
     /// `notify` wakes the driver.
-    pub fn new(notify: Notify) -> Self {
+    pub fn new(notify: EventNotifier) -> Self {
         Self { waiting: Mutex::default(), room: Condvar::new(), notified: AtomicBool::new(false), notify }
     }
 

@@ -16,32 +16,32 @@ use std::time::Duration;
 use tidegate_model::{Capacity, StoreEvent};
 
 use self::events::EventQueue;
+pub(crate) use self::free_space::RoomByFile;
 use self::free_space::RoomReport;
-pub(crate) use self::free_space::Rooms;
 use crate::cold::filter::pending::PendingFilters;
-use crate::cold::{Cold, Meta};
+use crate::cold::{CheckpointMeta, ColdTier};
 use crate::counters::{Counters, set};
 use crate::error::StoreError;
-use crate::hot::Hot;
+use crate::hot::HotTier;
 use crate::media::Media;
 use crate::state::loss::LossRecord;
-use scratch::Scratch;
+use scratch::ScratchFile;
 
 /// Called when events are waiting.
-pub type Notify = Arc<dyn Fn() + Send + Sync>;
+pub type EventNotifier = Arc<dyn Fn() + Send + Sync>;
 
 /// How often a write that found no space is tried again.
 const SPACE_RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// The state that the writer, the checkpoint thread, the page loader and the handle share.
-pub struct Shared {
+pub struct SharedState {
     pub media: Arc<dyn Media>,
     /// The index of the WAL.
-    pub hot: Mutex<Hot>,
-    pub cold: Cold,
-    pub scratch: Scratch,
+    pub hot: Mutex<HotTier>,
+    pub cold: ColdTier,
+    pub scratch: ScratchFile,
     /// The last durable checkpoint. Only one checkpoint runs at a time.
-    pub meta: Mutex<Meta>,
+    pub meta: Mutex<CheckpointMeta>,
     /// Whether the last checkpoint was taken at the WAL's head, and so is a consistent state. Other
     /// checkpoints have settlements and rows that are newer than their messages.
     pub is_meta_whole: AtomicBool,
@@ -64,21 +64,21 @@ pub struct Shared {
     ending: AtomicBool,
 }
 
-impl Shared {
+impl SharedState {
     /// Builds the state from the tiers that recovery has loaded.
     pub fn new(
         media: Arc<dyn Media>,
-        hot: Hot,
-        cold: Cold,
-        meta: Meta,
+        hot: HotTier,
+        cold: ColdTier,
+        meta: CheckpointMeta,
         counters: Arc<Counters>,
-        notify: Notify,
+        notify: EventNotifier,
     ) -> Self {
         Self {
             media,
             hot: Mutex::new(hot),
             cold,
-            scratch: Scratch::default(),
+            scratch: ScratchFile::default(),
             meta: Mutex::new(meta),
             is_meta_whole: AtomicBool::new(false),
             loss: LossRecord::default(),
@@ -96,12 +96,12 @@ impl Shared {
     }
 
     /// Locks the hot tier. A poisoned lock is ignored, because the panic has already failed the store.
-    pub(crate) fn hot(&self) -> MutexGuard<'_, Hot> {
+    pub(crate) fn hot(&self) -> MutexGuard<'_, HotTier> {
         self.hot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The last durable checkpoint.
-    pub fn meta(&self) -> MutexGuard<'_, Meta> {
+    pub fn meta(&self) -> MutexGuard<'_, CheckpointMeta> {
         self.meta.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -158,7 +158,7 @@ impl Shared {
             return self.fail(&error.to_string());
         }
         if !self.has_failed() {
-            self.media.note_unreadable(true);
+            self.media.set_unreadable_marker(true);
         }
         self.fail(&format!("{error}; the next start recovers what can be read"));
     }

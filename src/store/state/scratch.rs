@@ -32,7 +32,7 @@ struct Extents {
 
 /// The scratch file.
 #[derive(Debug, Default)]
-pub struct Scratch {
+pub struct ScratchFile {
     /// The file, which is created on first use, and the most extents that it may have.
     file: OnceLock<(Arc<dyn Media>, u32)>,
     extents: Mutex<Extents>,
@@ -41,9 +41,9 @@ pub struct Scratch {
 }
 
 /// A guard that prevents the reuse of freed extents while a page is read.
-pub struct Reading<'a>(&'a Scratch);
+pub struct ScratchReadGuard<'a>(&'a ScratchFile);
 
-impl Drop for Reading<'_> {
+impl Drop for ScratchReadGuard<'_> {
     fn drop(&mut self) {
         let mut extents = self.0.extents();
         extents.reading = false;
@@ -52,7 +52,7 @@ impl Drop for Reading<'_> {
     }
 }
 
-impl Scratch {
+impl ScratchFile {
     fn extents(&self) -> MutexGuard<'_, Extents> {
         self.extents.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -144,10 +144,10 @@ impl Scratch {
     }
 
     /// Prevents the reuse of extents until the guard is dropped.
-    pub fn reading(&self) -> Reading<'_> {
+    pub fn reading(&self) -> ScratchReadGuard<'_> {
         debug_assert!(!self.extents().reading, "one page is read at a time");
         self.extents().reading = true;
-        Reading(self)
+        ScratchReadGuard(self)
     }
 
     /// Writes `data`, which lies within one extent.
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn space_that_is_in_use_again_and_again_is_given_back_only_when_that_is_over() {
-        let scratch = Scratch::default();
+        let scratch = ScratchFile::default();
         let media = SimMedia::default();
         scratch.open_beside(&media).unwrap();
         for _ in 0..3 {

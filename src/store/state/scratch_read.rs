@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tidegate_model::storage::PageEntry;
 use tidegate_model::{DeliveryOptions, Message, QueueId, Seq};
 
-use super::Shared;
+use super::SharedState;
 use super::scratch_write::HEAD_BYTES;
 use crate::cold::read::{ColdQuery, PageBuilder, is_settled};
 use crate::counters::add;
@@ -25,7 +25,7 @@ const AT_ONCE_BYTES_MAX: u64 = 128 << 10;
 /// # Errors
 /// If a read fails, or returns other data than was written.
 pub(crate) fn read_scratch(
-    shared: &Shared,
+    shared: &SharedState,
     query: &ColdQuery,
     written: Range<u64>,
 ) -> Result<(Vec<PageEntry>, Seq), StoreError> {
@@ -66,7 +66,7 @@ fn bad_data(why: &str) -> io::Error {
 
 /// A cursor in a queue's stream.
 struct Cursor<'a> {
-    shared: &'a Shared,
+    shared: &'a SharedState,
     queue: QueueId,
     /// The stream offset at which `bytes` begins.
     at: u64,

@@ -9,8 +9,8 @@ use std::io;
 
 use tidegate_model::QueueId;
 
-use super::Shared;
-use super::scratch::{NOWHERE, Scratch};
+use super::SharedState;
+use super::scratch::{NOWHERE, ScratchFile};
 use crate::counters::add;
 use crate::error::{StoreError, is_no_space};
 use crate::hot::extents::Extents;
@@ -35,7 +35,7 @@ struct Draft {
 ///
 /// # Errors
 /// Any other failure: the store must stop.
-pub(crate) fn write_scratch(shared: &Shared, frame: &mut Frame) -> Result<bool, StoreError> {
+pub(crate) fn write_scratch(shared: &SharedState, frame: &mut Frame) -> Result<bool, StoreError> {
     loop {
         let next = shared.hot().next_spilling();
         let Some(queue) = next else { return Ok(true) };
@@ -45,7 +45,7 @@ pub(crate) fn write_scratch(shared: &Shared, frame: &mut Frame) -> Result<bool, 
     }
 }
 
-fn write_queue(shared: &Shared, id: QueueId, frame: &mut Frame) -> Result<bool, StoreError> {
+fn write_queue(shared: &SharedState, id: QueueId, frame: &mut Frame) -> Result<bool, StoreError> {
     frame.clear(0);
     let opened = shared.scratch.open_beside(&*shared.media);
     let draft = {
@@ -77,7 +77,7 @@ fn write_queue(shared: &Shared, id: QueueId, frame: &mut Frame) -> Result<bool, 
 }
 
 /// Warns once that the file cannot be created. Messages then wait in memory, as on a full disk.
-fn warn_missing(shared: &Shared, error: &io::Error) {
+fn warn_missing(shared: &SharedState, error: &io::Error) {
     if !shared.scratch.is_stuck() {
         tracing::warn!(
             %error,
@@ -90,7 +90,7 @@ fn warn_missing(shared: &Shared, error: &io::Error) {
 
 impl Draft {
     /// Puts the queue's messages into `frame`; `None`: all are settled.
-    fn new(queue: &HotQueue, frame: &mut Frame, scratch: &Scratch) -> Option<Self> {
+    fn new(queue: &HotQueue, frame: &mut Frame, scratch: &ScratchFile) -> Option<Self> {
         let mut extents = queue.extents.as_ref()?.continued();
         let from = extents.end();
         let mut taken = Vec::new();
@@ -126,7 +126,7 @@ impl Draft {
         (extents.end() > from).then_some(Self { extents, from, taken })
     }
 
-    fn write(&self, frame: &Frame, scratch: &Scratch) -> io::Result<()> {
+    fn write(&self, frame: &Frame, scratch: &ScratchFile) -> io::Result<()> {
         if self.taken.contains(&NOWHERE) {
             return Err(io::ErrorKind::FileTooLarge.into());
         }

@@ -10,7 +10,7 @@ use super::backlogs::{IMAGES, ORDERS, fill, numbers_of, problems, size};
 use super::support::*;
 use crate::backlogs::BacklogOptions;
 use crate::media::layout::BLOCK_BYTES;
-use crate::media::simulated::{CutStyle, SimMedia};
+use crate::media::simulated::{PowerCutStyle, SimMedia};
 
 const WAL_BYTES: u64 = 128 << 10;
 
@@ -58,7 +58,8 @@ impl Files {
 
     /// Opens a copy of the filled store, whose WAL then gets messages and settlements.
     fn in_use(&self) -> (Self, Driver) {
-        let files = Self::new(SimMedia::holding(self.main.image()), SimMedia::holding(self.card.image()));
+        let files =
+            Self::new(SimMedia::from_image(self.main.image()), SimMedia::from_image(self.card.image()));
         let mut run = files.open();
         run.commit(vec![Op::Place { queue: QueueId(IMAGES), backlog: 0 }]);
         run.commit([IMAGES, ORDERS].map(|queue| settle(queue, 1, FIRST - 1, (FIRST - 1) * size())).into());
@@ -70,7 +71,7 @@ impl Files {
     fn assert_whole_after_power_cut(&self, tail: Seq, seed: u64) {
         println!("seed {seed}");
         let mut random = Random(seed);
-        let style = CutStyle { grain: 512, garbage: true };
+        let style = PowerCutStyle { grain: 512, garbage: true };
         let mut cut = |file: &SimMedia| file.after_power_cut(style, &mut || random.number());
 
         for main in self.main.files_with_name() {

@@ -7,8 +7,8 @@ use tidegate_model::storage::*;
 
 use super::backlogs::problems;
 use super::support::*;
-use crate::cold::segment::{Index, segment_key};
-use crate::cold::{Cold, QUEUE, SEGMENT, SEGMENT_INDEX, begin_write, create};
+use crate::cold::segment::{SegmentIndex, segment_key};
+use crate::cold::{ColdTier, QUEUE, SEGMENT, SEGMENT_INDEX, begin_write, create};
 use crate::media::simulated::SimMedia;
 use crate::{Media, Store, StoreOptions};
 
@@ -29,7 +29,7 @@ fn closed() -> Arc<dyn Media> {
     media
 }
 
-fn edit<T>(cold: &Cold, change: impl FnOnce(&WriteTransaction) -> T) -> T {
+fn edit<T>(cold: &ColdTier, change: impl FnOnce(&WriteTransaction) -> T) -> T {
     let access = cold.access().unwrap();
     let tx = begin_write(&access).unwrap();
     let result = change(&tx);
@@ -45,7 +45,7 @@ fn a_check_names_an_index_that_contradicts_its_segment() {
     let sound = edit(&shared.cold, |tx| {
         tx.open_table(SEGMENT_INDEX).unwrap().get(&key).unwrap().unwrap().value().to_vec()
     });
-    let index = || Index::decode(&sound).unwrap();
+    let index = || SegmentIndex::decode(&sound).unwrap();
     let problems_with = |raw: &[u8]| {
         edit(&shared.cold, |tx| {
             tx.open_table(SEGMENT_INDEX).unwrap().insert(&key, raw).unwrap();
@@ -55,9 +55,9 @@ fn a_check_names_an_index_that_contradicts_its_segment() {
 
     for (raw, said) in [
         (vec![0], "the index of segment 1 cannot be read"),
-        (Index { last: 0, ..index() }.encode(), "segment 1 is out of order"),
-        (Index { last: MESSAGES + 1, ..index() }.encode(), "a segment ends behind the checkpoint"),
-        (Index { shared_blocks: vec![7], ..index() }.encode(), "segment 1 refers to other packs"),
+        (SegmentIndex { last: 0, ..index() }.encode(), "segment 1 is out of order"),
+        (SegmentIndex { last: MESSAGES + 1, ..index() }.encode(), "a segment ends behind the checkpoint"),
+        (SegmentIndex { shared_blocks: vec![7], ..index() }.encode(), "segment 1 refers to other packs"),
     ] {
         let found = problems_with(&raw);
         assert!(found.contains(said), "{said}: {found}");

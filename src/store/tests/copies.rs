@@ -8,10 +8,10 @@ use tidegate_model::storage::*;
 
 use super::support::*;
 use crate::cold::database::pages::tests::pages_of;
-use crate::cold::database::{OffsetBackend, Region};
+use crate::cold::database::{DatabaseRegion, OffsetBackend};
 use crate::media::layout::{BLOCK_BYTES, HEADER_COPY_AT, Superblock};
 use crate::media::simulated::SimMedia;
-use crate::media::space::Space as Room;
+use crate::media::space::FileSpace as Room;
 use crate::{Media, Store, StoreError, StoreOptions};
 
 const QUEUES: u32 = 500;
@@ -24,7 +24,7 @@ fn options() -> StoreOptions {
 /// Bytes of a row's value.
 const LEN: usize = 60;
 
-fn put(space: Space, n: u32, text: &str, len: usize) -> Op {
+fn put(space: RowSpace, n: u32, text: &str, len: usize) -> Op {
     let key = [&n.to_be_bytes()[..], text.as_bytes()].concat();
     Op::Put { space, key: key.into(), value: noise(n.into(), len).payload().into() }
 }
@@ -39,10 +39,10 @@ fn filled(len: usize) -> Arc<SimMedia> {
     let mut run = open(&media);
     for n in 1..=QUEUES {
         let mut ops = vec![Op::CreateQueue { queue: QueueId(n) }, enqueue(n, 1, numbered(n.into(), 20))];
-        ops.push(put(Space::Session, n, "client", len));
-        ops.push(put(Space::Subscription, n, "plant/+/temperature", len));
-        ops.push(put(Space::Retained, n, "plant/7/temperature", len));
-        ops.push(put(Space::NamedQueue, n, "orders", len));
+        ops.push(put(RowSpace::Session, n, "client", len));
+        ops.push(put(RowSpace::Subscription, n, "plant/+/temperature", len));
+        ops.push(put(RowSpace::Retained, n, "plant/7/temperature", len));
+        ops.push(put(RowSpace::NamedQueue, n, "orders", len));
         run.submit(ops, n == QUEUES);
     }
     run.store.close().unwrap();
@@ -52,7 +52,7 @@ fn filled(len: usize) -> Arc<SimMedia> {
 /// Where some vital pages of the database begin, each with its kind.
 fn vital_pages(media: &SimMedia) -> Vec<(String, u64)> {
     let base = Superblock::read(media).unwrap().cold_at();
-    let whole: Arc<dyn Media> = Arc::new(SimMedia::holding(media.image()));
+    let whole: Arc<dyn Media> = Arc::new(SimMedia::from_image(media.image()));
     let is_vital = |kind: &str| kind.split_once(", ").is_some_and(|(table, _)| VITAL.contains(&table));
     let mut pages = pages_of(&whole, base);
     pages.retain(|(kind, _)| is_vital(kind));
@@ -74,8 +74,8 @@ fn rescue(damaged: SimMedia) -> Result<Driver, StoreError> {
 }
 
 /// Rows that messages need.
-fn needed(recovered: &Recovered) -> Vec<Row> {
-    recovered.rows.iter().filter(|row| row.0 != Space::Retained).cloned().collect()
+fn needed(recovered: &RecoveredState) -> Vec<Row> {
+    recovered.rows.iter().filter(|row| row.0 != RowSpace::Retained).cloned().collect()
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn no_page_costs_queues_or_sessions_though_their_rows_take_many() {
     for round in 0..4u32 {
         let mut run = open(&media);
         let n = 1 + round * 120;
-        run.commit(vec![enqueue(n, 2, numbered(2, 20)), put(Space::Session, n, "client-2", LEN)]);
+        run.commit(vec![enqueue(n, 2, numbered(2, 20)), put(RowSpace::Session, n, "client-2", LEN)]);
         let tools = run.store.tools();
         run.store.close().unwrap();
         let spared = spared(&tools.stats());
@@ -101,7 +101,7 @@ fn no_page_costs_queues_or_sessions_though_their_rows_take_many() {
     let pages = vital_pages(&media);
     assert!(pages.len() > 15, "{} pages", pages.len());
     for (kind, at) in pages {
-        let damaged = SimMedia::holding(media.image());
+        let damaged = SimMedia::from_image(media.image());
         damaged.make_unreadable(at);
         let run = rescue(damaged).unwrap_or_else(|error| panic!("{kind}: {error}"));
         assert_eq!(run.recovered.queues, queues, "{kind}");
@@ -126,7 +126,7 @@ fn queues_keep_their_copies_where_there_is_no_room_for_those_of_all_sessions() {
         if is_row && costly > 0 {
             continue;
         }
-        let damaged = SimMedia::holding(media.image());
+        let damaged = SimMedia::from_image(media.image());
         damaged.make_unreadable(at);
         let run = rescue(damaged).unwrap_or_else(|error| panic!("{kind}: {error}"));
         assert_eq!(run.recovered.queues, queues, "{kind}");
@@ -158,7 +158,7 @@ fn a_copy_that_is_out_of_date_never_takes_the_place_of_a_page() {
             let range = range.start as usize..range.end as usize;
             image[range.clone()].copy_from_slice(&old[range]);
         }
-        let damaged = SimMedia::holding(image);
+        let damaged = SimMedia::from_image(image);
         damaged.make_unreadable(at);
         match rescue(damaged) {
             // The page is as it was then.
@@ -180,11 +180,12 @@ fn copies_stay_while_their_pages_cannot_be_read_and_the_database_is_in_use() {
     let layout = Superblock::read(&*media).unwrap();
     let pages = vital_pages(&media);
     for (kind, at) in pages.iter().step_by(pages.len() / 12) {
-        let damaged: Arc<SimMedia> = Arc::new(SimMedia::holding(media.image()));
+        let damaged: Arc<SimMedia> = Arc::new(SimMedia::from_image(media.image()));
         damaged.make_unreadable(*at);
         let whole: Arc<dyn Media> = damaged.clone();
         let room = Room::new(whole.clone(), &layout, None, 0);
-        let region = Region::new(whole, layout.cold_at(), room, Arc::default(), Default::default()).unwrap();
+        let region =
+            DatabaseRegion::new(whole, layout.cold_at(), room, Arc::default(), Default::default()).unwrap();
         let backend = OffsetBackend(Arc::new(region));
         // Each of these writes is preceded by new copies.
         for _ in 0..5 {

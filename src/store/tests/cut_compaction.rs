@@ -12,10 +12,10 @@ use tidegate_model::storage::*;
 
 use super::backlogs::{IMAGES, LEN, ORDERS, fill, numbers_of, problems, why, with_card};
 use super::support::*;
-use crate::backlogs::{BacklogLocation, Fill};
+use crate::backlogs::{BacklogLocation, MediaInitializer};
 use crate::cold::database::read_copies;
 use crate::media::layout::{BLOCK_BYTES, Superblock};
-use crate::media::simulated::{CutStyle, SimMedia};
+use crate::media::simulated::{PowerCutStyle, SimMedia};
 use crate::media::{UNREADABLE_SUFFIX, with_suffix};
 use crate::{Media, PasswordFile, Store, StoreError, StoreOptions, restore, verify_file};
 
@@ -50,11 +50,11 @@ impl BacklogLocation for CardAt {
         self.1.find()
     }
 
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
+    fn make(&self, fill: MediaInitializer<'_>) -> Result<Arc<dyn Media>, StoreError> {
         self.1.make(fill)
     }
 
-    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
+    fn replace(&self, fill: MediaInitializer<'_>) -> Result<PathBuf, StoreError> {
         self.1.replace(fill)
     }
 
@@ -101,12 +101,12 @@ impl Files {
     }
 
     fn copy(&self) -> Self {
-        self.map(|file| SimMedia::holding(file.image()))
+        self.map(|file| SimMedia::from_image(file.image()))
     }
 
     fn after_power_cut(&self, seed: u64) -> Self {
         let mut random = Random(seed);
-        let style = CutStyle { grain: BLOCK_BYTES, garbage: seed.is_multiple_of(2) };
+        let style = PowerCutStyle { grain: BLOCK_BYTES, garbage: seed.is_multiple_of(2) };
         self.map(|file| file.after_power_cut(style, &mut || random.number()))
     }
 
@@ -291,7 +291,7 @@ fn repair_by_copy_keeps_all(files: &Files) {
 
 fn repair_in_place_keeps_all(files: &Files) {
     let files = files.copy();
-    files.media[CARD].note_unreadable(true);
+    files.media[CARD].set_unreadable_marker(true);
     files.leave_no_room_for_copies();
     let repair = |notify| Store::open_repaired_on(files.media[MAIN].clone(), files.options(), notify);
     let run = placed(Driver::open_with(repair).unwrap());
@@ -378,7 +378,7 @@ fn fill_disk_at_each_write(file: usize, fill_disk: fn(&SimMedia, u64)) {
         let tools = run.store.tools();
         let command = std::thread::spawn(move || tools.compact());
         let shared = run.store.shared();
-        let waits_for_room = || media.is_refusing() && shared.capacity() == Capacity::Full;
+        let waits_for_room = || media.is_rejecting() && shared.capacity() == Capacity::Full;
         wait_until("the command ends or waits", || command.is_finished() || waits_for_room());
         media.accept_writes();
         files.make_room();
@@ -392,7 +392,7 @@ fn fill_disk_at_each_write(file: usize, fill_disk: fn(&SimMedia, u64)) {
         }
 
         run.store.poll_backlogs_at_once();
-        assert!(!shared.has_failed() && !media.is_noted_unreadable());
+        assert!(!shared.has_failed() && !media.has_unreadable_marker());
         assert_goes_on(run, &files);
     }
     println!("{failures} compactions have failed");
@@ -402,13 +402,13 @@ fn fill_disk_at_each_write(file: usize, fill_disk: fn(&SimMedia, u64)) {
 #[test]
 #[ignore = "slow"]
 fn a_full_disk_at_any_write_of_a_compaction_of_the_main_file_fails_only_the_command() {
-    fill_disk_at_each_write(MAIN, SimMedia::refuse_writes_from);
+    fill_disk_at_each_write(MAIN, SimMedia::reject_writes_from);
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_full_disk_at_any_write_of_a_compaction_of_a_backlog_file_fails_only_the_command() {
-    fill_disk_at_each_write(CARD, SimMedia::refuse_writes_from);
+    fill_disk_at_each_write(CARD, SimMedia::reject_writes_from);
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn a_wrong_system_page_of_a_backlog_file_in_use_restarts_the_gateway_and_loses_n
     let mut run = open(with_card(&store, &card));
     fill(&mut run, 3001..3101);
     let mut content = std::fs::read(&card).unwrap();
-    let pages = pages_by_kind(&SimMedia::holding(content.clone()));
+    let pages = pages_by_kind(&SimMedia::from_image(content.clone()));
     content[pages["redb's list of tables, leaf"][0] as usize + 20] ^= 1;
     std::fs::write(&card, content).unwrap();
     // A backup begins with a checkpoint.
@@ -84,7 +84,7 @@ fn a_backlog_file_that_redb_does_not_open_is_recovered_at_the_start() {
     fill(&mut run, 1..3001);
     run.store.close().unwrap();
     let mut content = std::fs::read(&card).unwrap();
-    let pages = pages_by_kind(&SimMedia::holding(content.clone()));
+    let pages = pages_by_kind(&SimMedia::from_image(content.clone()));
     for kind in ["first page", "redb's list of tables, leaf", "list of tables, leaf"] {
         content[pages[kind][0] as usize..][..512].fill(0xff);
     }
@@ -107,7 +107,7 @@ fn a_damaged_first_page_of_a_backlog_file_does_not_undo_its_last_checkpoint() {
         run.store.tools().backup(&folder.path().join("backup")).unwrap();
         let [main, mut content] = [&store, &card].map(|file| std::fs::read(file).unwrap());
         run.store.close().unwrap();
-        let first = Superblock::read(&SimMedia::holding(content.clone())).unwrap().cold_at();
+        let first = Superblock::read(&SimMedia::from_image(content.clone())).unwrap().cold_at();
         content[first as usize + flipped] ^= 1;
         std::fs::write(&store, main).unwrap();
         std::fs::write(&card, content).unwrap();

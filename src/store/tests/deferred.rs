@@ -12,18 +12,18 @@ use crate::{Media, StoreOptions};
 const MARK: &[u8] = b"this record is damaged";
 
 fn received(id: u8) -> Op {
-    Op::Put { space: Space::InboundQos2, key: [0, 0, 0, 1, 0, id].into(), value: [1].into() }
+    Op::Put { space: RowSpace::InboundQos2, key: [0, 0, 0, 1, 0, id].into(), value: [1].into() }
 }
 
 fn retained(key: &[u8], value: &[u8]) -> Op {
-    Op::Put { space: Space::Retained, key: key.into(), value: value.into() }
+    Op::Put { space: RowSpace::Retained, key: key.into(), value: value.into() }
 }
 
 fn open(media: &Arc<SimMedia>) -> Driver {
     let options = StoreOptions { defers_rows: true, ..options("simulated".as_ref()) };
     let mut run = Driver::open_on(media.clone(), options).unwrap();
     assert!(run.recovered.unreleased.is_empty());
-    assert!(run.recovered.rows.iter().all(|row| row.0 == Space::Broker));
+    assert!(run.recovered.rows.iter().all(|row| row.0 == RowSpace::Broker));
     run.store.load_deferred_rows(&mut run.recovered).unwrap();
     run
 }
@@ -35,11 +35,14 @@ fn killed() -> Arc<SimMedia> {
     run.commit(vec![received(1), received(2), received(3), retained(b"b", b"old"), retained(b"c", b"old")]);
     run.store.close().unwrap();
     let mut run = open(&media);
-    run.commit(vec![Op::Delete { space: Space::InboundQos2, key: [0, 0, 0, 1, 0, 2].into() }, received(4)]);
+    run.commit(vec![
+        Op::Delete { space: RowSpace::InboundQos2, key: [0, 0, 0, 1, 0, 2].into() },
+        received(4),
+    ]);
     run.commit(vec![retained(b"a", MARK)]);
     run.commit(vec![received(5), retained(b"b", b"new")]);
     drop(run);
-    Arc::new(SimMedia::holding(media.image()))
+    Arc::new(SimMedia::from_image(media.image()))
 }
 
 fn unreleased(run: &Driver) -> Vec<u8> {

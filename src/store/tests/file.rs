@@ -25,7 +25,7 @@ fn cold_at(content: &[u8]) -> usize {
 }
 
 fn put(key: &[u8], value: &[u8]) -> Op {
-    Op::Put { space: Space::Retained, key: key.into(), value: value.into() }
+    Op::Put { space: RowSpace::Retained, key: key.into(), value: value.into() }
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn what_was_committed_is_there_after_an_abandoned_and_after_a_closed_run() {
     run.commit(vec![
         settle(1, 1, 10, 10 * size),
         settle(1, 50, 1, size),
-        Op::Delete { space: Space::Retained, key: (*b"b").into() },
+        Op::Delete { space: RowSpace::Retained, key: (*b"b").into() },
         put(b"a", b"2"),
     ]);
     drop(run);
@@ -66,7 +66,7 @@ fn what_was_committed_is_there_after_an_abandoned_and_after_a_closed_run() {
         let mut run = Driver::open(options(&path)).unwrap();
         let queue = RecoveredQueue { queue: QueueId(1), head: 11, tail: 101, messages: 89, bytes: 89 * size };
         assert_eq!(run.recovered.queues, vec![queue]);
-        assert_eq!(run.recovered.rows, vec![(Space::Retained, (*b"a").into(), (*b"2").into())]);
+        assert_eq!(run.recovered.rows, vec![(RowSpace::Retained, (*b"a").into(), (*b"2").into())]);
         assert_eq!(run.recovered.next_queue, QueueId(2));
         assert!(run.recovered.newest_wall.0 >= 102);
         let seqs: Vec<_> = run.read_all(1, 1).iter().map(|e| e.seq).collect();
@@ -325,7 +325,7 @@ fn large_messages_and_delivery_options_survive_the_cold_tier() {
             retain: seq % 2 == 0,
             subscription_ids: Some(vec![seq as u32].into()),
         };
-        let target = Target { queue: QueueId(1), seq, options };
+        let target = EnqueueTarget { queue: QueueId(1), seq, options };
         run.commit(vec![Op::Enqueue { message: noise(seq, len), targets: [target].into_iter().collect() }]);
     }
     run.store.close().unwrap();
@@ -394,7 +394,8 @@ fn a_body_that_many_queues_want_is_stored_once_and_goes_with_the_last_of_them() 
     let size = |seq: Seq| u64::from(noise(seq, len(seq)).size());
     for seq in 1..=1000 {
         let options = DeliveryOptions { qos: Qos::AtLeastOnce, ..DeliveryOptions::default() };
-        let targets = (1..=10).map(|queue| Target { queue: QueueId(queue), seq, options: options.clone() });
+        let targets =
+            (1..=10).map(|queue| EnqueueTarget { queue: QueueId(queue), seq, options: options.clone() });
         let message = noise(seq, len(seq));
         run.submit(vec![Op::Enqueue { message, targets: targets.collect() }], seq % 50 == 0);
     }
@@ -431,7 +432,7 @@ fn consumers_of_one_large_message_share_what_was_read_back() {
     let mut run = Driver::open(options(&path)).unwrap();
     let mut both = enqueue(1, 1, noise(1, 200_000));
     if let Op::Enqueue { targets, .. } = &mut both {
-        targets.push(Target { queue: QueueId(2), seq: 1, options: DeliveryOptions::default() });
+        targets.push(EnqueueTarget { queue: QueueId(2), seq: 1, options: DeliveryOptions::default() });
     }
     run.commit(vec![Op::CreateQueue { queue: QueueId(1) }, Op::CreateQueue { queue: QueueId(2) }, both]);
     run.store.close().unwrap();

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tidegate_model::Random;
-use tidegate_model::message::probe::Probe;
+use tidegate_model::message::skip_condition::SkipCondition;
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::*;
@@ -36,14 +36,22 @@ pub(super) fn with_headers(topic: &str, published: u64, user: Vec<(&str, String)
 /// A new queue that is asked for these names.
 pub(super) fn ask(run: &mut Driver, queue: u32, names: &[&str]) {
     let mut indexed = IndexedHeaders::default();
-    indexed.note(names.iter().copied());
-    let row =
-        Op::Put { space: Space::Broker, key: IndexedHeaders::key(QueueId(queue)), value: indexed.encode() };
+    indexed.record_use(names.iter().copied());
+    let row = Op::Put {
+        space: RowSpace::Broker,
+        key: IndexedHeaders::key(QueueId(queue)),
+        value: indexed.encode(),
+    };
     run.commit(vec![row]);
 }
 
 /// What a selector finds by pages, and how many messages it looked at.
-fn search(run: &mut Driver, queue: u32, selector: &Selector, probe: Option<Probe>) -> (Vec<Seq>, usize) {
+fn search(
+    run: &mut Driver,
+    queue: u32,
+    selector: &Selector,
+    probe: Option<SkipCondition>,
+) -> (Vec<Seq>, usize) {
     let tail = run.tail(queue);
     search_until(run, queue, tail, selector, probe)
 }
@@ -54,7 +62,7 @@ fn search_until(
     queue: u32,
     tail: Seq,
     selector: &Selector,
-    probe: Option<Probe>,
+    probe: Option<SkipCondition>,
 ) -> (Vec<Seq>, usize) {
     let mut found = vec![];
     let mut looked = 0;
@@ -165,7 +173,7 @@ fn random_selectors_find_the_same_with_filters_and_without() {
         let Ok(selector) = Selector::parse(&text) else { continue };
         let all = (1..=7000).filter(|seq| waits(seq) && selector.selects(&messages[*seq as usize - 1]));
         let expected: Vec<Seq> = all.collect();
-        let probe = selector.probe();
+        let probe = selector.skip_condition();
         let (found, looked) = search(&mut run, 1, &selector, probe);
         assert_eq!(found, expected, "seed {seed}: {text} looked at {looked}");
     }
@@ -225,8 +233,8 @@ fn slower_with_filters(run: &mut Driver, selector: &Selector) -> f64 {
     let mut ratios: Vec<f64> = (0..PAIRS)
         .map(|pair| {
             // Whoever comes second finds warmer caches.
-            let first = timed(if pair % 2 == 0 { selector.probe() } else { None });
-            let second = timed(if pair % 2 == 1 { selector.probe() } else { None });
+            let first = timed(if pair % 2 == 0 { selector.skip_condition() } else { None });
+            let second = timed(if pair % 2 == 1 { selector.skip_condition() } else { None });
             if pair % 2 == 0 { first / second } else { second / first }
         })
         .collect();
@@ -264,7 +272,7 @@ fn a_rare_key_is_found_by_reading_a_small_part_of_the_backlog() {
     assert!(filter_bytes * 2 <= count * 3, "{filter_bytes} bytes of filters");
     for rank in [1, 10, 100, 1000, 5000, 5001] {
         let selector = Selector::parse(&format!("key = 'machine-{rank}'")).unwrap();
-        let (found, looked) = search(&mut run, 1, &selector, selector.probe());
+        let (found, looked) = search(&mut run, 1, &selector, selector.skip_condition());
         let (all, _) = search(&mut run, 1, &selector, None);
         let part = looked as f64 / count as f64;
         println!("rank {rank}: {} found, {:.1} % looked at", found.len(), part * 100.0);
@@ -291,7 +299,7 @@ fn the_last_hour_is_read_and_little_else(path: &std::path::Path, count: u64) {
     let mut run = Driver::open(options(path)).unwrap();
     let read = |run: &Driver| run.store.counters().segments_read.load(Ordering::Relaxed);
     let every = Selector::parse(&format!("timestamp >= {since}")).unwrap();
-    let (found, _) = search(&mut run, 1, &every, Some(Probe::published(Wall(since), Wall(u64::MAX))));
+    let (found, _) = search(&mut run, 1, &every, Some(SkipCondition::published(Wall(since), Wall(u64::MAX))));
     assert_eq!(found, expected);
     let searched = read(&run);
     drop(run);
@@ -317,7 +325,7 @@ fn a_key_in_one_bucket_is_found_wherever_that_is_and_filters_go_with_their_segme
     let mut run = Driver::open(options(&path)).unwrap();
     for key in 0..16u64 {
         let selector = Selector::parse(&format!("key = 'k{key}'")).unwrap();
-        let (found, looked) = search(&mut run, 1, &selector, selector.probe());
+        let (found, looked) = search(&mut run, 1, &selector, selector.skip_condition());
         assert_eq!(found, (key * 256 + 1..=key * 256 + 256).collect::<Vec<_>>());
         // The key's messages may lie in two segments, whose buckets begin anywhere.
         assert!(looked <= 1536, "{looked} looked at for key {key}");
@@ -344,17 +352,17 @@ fn filters_that_are_not_written_yet_are_used_and_a_kill_costs_time_alone() {
     }
     let selector = Selector::parse("key = 'k3'").unwrap();
     let expected: Vec<Seq> = (1500..2000).collect();
-    let (found, looked) = search_until(&mut run, 1, COUNT + 1, &selector, selector.probe());
+    let (found, looked) = search_until(&mut run, 1, COUNT + 1, &selector, selector.skip_condition());
     assert_eq!((found, run.store.filter_bytes()), (expected.clone(), 0), "the filters wait");
     assert!(looked < COUNT as usize * 3 / 4, "{looked} looked at");
     // As a kill.
     drop(run);
     let mut run = Driver::open(options(&path)).unwrap();
-    assert_eq!(search(&mut run, 1, &selector, selector.probe()).0, expected);
+    assert_eq!(search(&mut run, 1, &selector, selector.skip_condition()).0, expected);
     run.store.close().unwrap();
     let mut run = Driver::open(options(&path)).unwrap();
     assert!(run.store.filter_bytes() > 0, "they were made again");
-    let (found, looked) = search(&mut run, 1, &selector, selector.probe());
+    let (found, looked) = search(&mut run, 1, &selector, selector.skip_condition());
     assert_eq!(found, expected);
     assert!(looked < 5000, "{looked} looked at");
 }
@@ -373,11 +381,11 @@ fn the_first_search_of_a_second_file_pays_for_those_after_it() {
     let selector = Selector::parse("key = 'k7'").unwrap();
     let mut run = open(with_card(&store, &card));
     ask(&mut run, IMAGES, &["key"]);
-    let (found, looked) = search(&mut run, IMAGES, &selector, selector.probe());
+    let (found, looked) = search(&mut run, IMAGES, &selector, selector.skip_condition());
     assert_eq!((found.len(), looked), (256, 4096), "there are no filters yet");
     run.store.close().unwrap();
     let mut run = open(with_card(&store, &card));
-    let (found, looked) = search(&mut run, IMAGES, &selector, selector.probe());
+    let (found, looked) = search(&mut run, IMAGES, &selector, selector.skip_condition());
     assert!(found.len() == 256 && looked <= 1536, "{looked} looked at");
 }
 
@@ -407,8 +415,8 @@ fn a_search_among_large_bodies_reads_a_small_part_also_for_a_header_that_is_inde
         let mut run = Driver::open(options(&path)).unwrap();
         ask(&mut run, 1, &["other", "key"]);
         let selector = Selector::parse(&format!("key = 'k{key}'")).unwrap();
-        assert_eq!(search(&mut run, 1, &selector, selector.probe()).0, [key]);
-        let (found, looked) = search(&mut run, 1, &selector, selector.probe());
+        assert_eq!(search(&mut run, 1, &selector, selector.skip_condition()).0, [key]);
+        let (found, looked) = search(&mut run, 1, &selector, selector.skip_condition());
         assert_eq!(found, [key]);
         assert!(looked as u64 <= count / 10, "{looked} of {count} with {body_bytes} B");
     }

@@ -16,7 +16,7 @@ use crate::StoreOptions;
 use crate::engine::recover;
 use crate::media::RealFile;
 use crate::media::layout::{FORMAT_VERSION, Superblock};
-use crate::media::simulated::{CutStyle, SimMedia};
+use crate::media::simulated::{PowerCutStyle, SimMedia};
 
 const BLOCK: usize = 4096;
 const LARGE: usize = 61_000;
@@ -62,7 +62,7 @@ fn grow(image: &[u8]) -> Vec<u8> {
 fn fan_out(seq: Seq, len: usize) -> Op {
     let target = |queue| {
         let options = DeliveryOptions { qos: Qos::AtLeastOnce, ..DeliveryOptions::default() };
-        Target { queue: QueueId(queue), seq, options }
+        EnqueueTarget { queue: QueueId(queue), seq, options }
     };
     Op::Enqueue { message: numbered(seq, len), targets: [1, 2, 3].into_iter().map(target).collect() }
 }
@@ -74,7 +74,7 @@ fn reading(seq: Seq) -> Op {
 }
 
 fn put(key: &[u8], value: &[u8]) -> Op {
-    Op::Put { space: Space::Session, key: key.into(), value: value.into() }
+    Op::Put { space: RowSpace::Session, key: key.into(), value: value.into() }
 }
 
 fn len_of(seq: Seq) -> usize {
@@ -109,7 +109,7 @@ fn write_sample(path: &Path) {
     }
     run.commit(vec![
         put(b"a", b"3"),
-        Op::Delete { space: Space::Session, key: (*b"b").into() },
+        Op::Delete { space: RowSpace::Session, key: (*b"b").into() },
         settle(1, 1, 1, size_of_message(1)),
         Op::DeleteQueue { queue: QueueId(3) },
     ]);
@@ -120,7 +120,7 @@ fn check_sample(run: &mut Driver, version: u32) {
     assert_eq!(run.recovered.renamed_file, None);
     let queues = if version < 3 { 2 } else { 3 };
     assert_eq!(run.recovered.next_queue, QueueId(2 + queues));
-    assert_eq!(run.recovered.rows, vec![(Space::Session, (*b"a").into(), (*b"3").into())]);
+    assert_eq!(run.recovered.rows, vec![(RowSpace::Session, (*b"a").into(), (*b"3").into())]);
     let settled = [vec![1, 5, 6, 7, 8, 9], vec![20]];
     for (queue, settled) in (1..).zip(settled) {
         let expected: Vec<_> = (1..=60).filter(|seq| !settled.contains(seq)).collect();
@@ -194,14 +194,14 @@ fn an_upgrade_that_the_power_cuts_short_is_repeated_and_loses_nothing() {
         let image = grow(&std::fs::read(data(version)).unwrap());
         let mut cuts = 0;
         for after in 1.. {
-            let media = Arc::new(SimMedia::holding(image.clone()));
+            let media = Arc::new(SimMedia::from_image(image.clone()));
             media.cut_power_after(after);
             drop(recover::open(media.clone(), &small(&path).settings(), Arc::new(|| {})));
             if !media.is_off() {
                 break;
             }
             for (grain, garbage) in [(512, false), (512, true), (4096, true)] {
-                let left = media.after_power_cut(CutStyle { grain, garbage }, &mut || random.number());
+                let left = media.after_power_cut(PowerCutStyle { grain, garbage }, &mut || random.number());
                 std::fs::write(&path, left.image()).unwrap();
                 check_sample(&mut Driver::open(small(&path)).unwrap(), version);
                 assert_eq!(

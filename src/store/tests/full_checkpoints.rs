@@ -26,7 +26,7 @@ impl Site {
     fn new(has_card: bool) -> Self {
         let mut options = super::salvage::small("simulated".as_ref());
         let queue = QueueId(IMAGES);
-        let row = Op::Put { space: Space::Session, key: (*b"k").into(), value: (*b"v").into() };
+        let row = Op::Put { space: RowSpace::Session, key: (*b"k").into(), value: (*b"v").into() };
         let mut ops = vec![Op::CreateQueue { queue }, row];
         if has_card {
             let place = Arc::new(SimPlace(Arc::default()));

@@ -90,7 +90,7 @@ fn numbers_that_a_checkpoint_knows_as_settled_are_not_used_again_when_their_reco
     let newest = noise(last, 32);
     let at = image.windows(32).position(|bytes| bytes == newest.payload()).unwrap();
     image[at] ^= 1;
-    let mut run = open(&Arc::new(SimMedia::holding(image)));
+    let mut run = open(&Arc::new(SimMedia::from_image(image)));
     assert!(run.store.tools().loss().is_some());
     assert_eq!((run.tail(QUEUE), run.tail(FILLER)), (last + 1, last));
 

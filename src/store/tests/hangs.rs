@@ -10,9 +10,9 @@ use tidegate_model::storage::*;
 
 use super::backlogs::{IMAGES, ORDERS, fill, numbers_of, problems, why};
 use super::support::*;
-use crate::backlogs::{BacklogLocation, BacklogOptions, Fill, TimedDisk, TimedFile};
+use crate::backlogs::{BacklogLocation, BacklogOptions, MediaInitializer, TimedDisk, TimedFile};
 use crate::media::simulated::SimMedia;
-use crate::{Media, StoreError, Unavailable};
+use crate::{Media, StoreError, UnavailableReason};
 
 /// Longer than a busy machine holds up a thread.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -53,11 +53,11 @@ impl BacklogLocation for Card {
         self.place.find()?.map(|file| self.timed(file)).transpose()
     }
 
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
+    fn make(&self, fill: MediaInitializer<'_>) -> Result<Arc<dyn Media>, StoreError> {
         self.timed(self.place.make(fill)?)
     }
 
-    fn replace(&self, _: Fill<'_>) -> Result<PathBuf, StoreError> {
+    fn replace(&self, _: MediaInitializer<'_>) -> Result<PathBuf, StoreError> {
         panic!("a card that hangs is not damaged")
     }
 
@@ -100,13 +100,13 @@ fn hang_and_return(write: u64) {
     let ends = card.hang_at(write);
     // Many times what the WAL holds.
     fill(&mut run, 501..2501);
-    assert_eq!(why(&run), Some(Unavailable::Hangs), "write {write}");
+    assert_eq!(why(&run), Some(UnavailableReason::Hangs), "write {write}");
     assert_eq!(numbers_of(&mut run, ORDERS), Vec::from_iter(1..2501), "write {write}");
     assert!(run.page(IMAGES, 1, 1000).is_unavailable, "write {write}");
     if write.is_multiple_of(2) {
         run.store.close().unwrap();
         run = start(&own, &card);
-        assert_eq!(why(&run), Some(Unavailable::Hangs), "write {write}: at a start too");
+        assert_eq!(why(&run), Some(UnavailableReason::Hangs), "write {write}: at a start too");
     }
     drop(ends);
     take_up(&run);

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use super::backlogs::*;
-use crate::Unavailable;
+use crate::UnavailableReason;
 
 struct Places {
     _folder: tempfile::TempDir,
@@ -44,11 +44,11 @@ fn a_file_of_a_newer_store_is_left_alone_however_far_an_older_copy_of_the_store_
     let before = std::fs::read(&places.card).unwrap();
     for round in 0..10 {
         let mut run = open(with_card(&places.store, &places.card));
-        assert_eq!(why(&run), Some(Unavailable::Ahead), "round {round}");
+        assert_eq!(why(&run), Some(UnavailableReason::Ahead), "round {round}");
         let from = run.tail(ORDERS);
         fill(&mut run, from..from + 50);
         run.store.poll_backlogs();
-        assert_eq!(why(&run), Some(Unavailable::Ahead), "round {round}");
+        assert_eq!(why(&run), Some(UnavailableReason::Ahead), "round {round}");
         assert_eq!(numbers_of(&mut run, ORDERS).len() as u64, from + 49);
         run.store.close().unwrap();
     }

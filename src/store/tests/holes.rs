@@ -9,8 +9,8 @@ use tidegate_model::storage::*;
 use super::support::*;
 use crate::cold::create::create;
 use crate::engine::checkpoint;
-use crate::engine::recover::{self, Opened};
-use crate::engine::writer::{Cause, Staged};
+use crate::engine::recover::{self, RecoveredStore};
+use crate::engine::writer::{CheckpointCause, StageOutcome};
 use crate::media::layout::WAL_AT;
 use crate::media::simulated::SimMedia;
 use crate::{Media, StoreOptions};
@@ -36,7 +36,7 @@ fn fill(run: &mut Driver) {
     for seq in 1..=TOTAL {
         let mut op = enqueue(1, seq, body(seq));
         if let Op::Enqueue { targets, .. } = &mut op {
-            targets.push(Target { queue: QueueId(2), ..targets[0].clone() });
+            targets.push(EnqueueTarget { queue: QueueId(2), ..targets[0].clone() });
         }
         run.submit(vec![op], seq % 200 == 0);
     }
@@ -127,9 +127,9 @@ fn the_bound_on_runs_holds_behind_a_slow_checkpoint_that_does_not_pack() {
 }
 
 /// Commits `ops` without the store's threads. Returns `false` if they have to wait for a checkpoint.
-fn try_commit(opened: &mut Opened, ops: Vec<Op>) -> bool {
+fn try_commit(opened: &mut RecoveredStore, ops: Vec<Op>) -> bool {
     let batch = Batch { id: BatchId(1), ops, urgent: true, wall: Wall(1), memory: 0 };
-    let is_taken = matches!(opened.writer.stage(batch).unwrap(), Staged::Taken);
+    let is_taken = matches!(opened.writer.stage(batch).unwrap(), StageOutcome::Taken);
     opened.writer.flush().unwrap();
     is_taken
 }
@@ -145,13 +145,13 @@ fn the_bound_on_runs_holds_if_the_writer_learns_late_that_a_repacking_has_ended(
     opened.checkpoint().unwrap();
 
     let mut holes = (2..=200).step_by(2).peekable();
-    let mut settle_until_it_waits = |opened: &mut Opened| {
+    let mut settle_until_it_waits = |opened: &mut RecoveredStore| {
         while holes.next_if(|seq| try_commit(opened, vec![settle(1, *seq, 1, size(*seq))])).is_some() {}
         assert_eq!(opened.shared.hot().sums.runs, 2 * 8 + 1);
     };
     settle_until_it_waits(&mut opened);
     for _ in 0..2 {
-        let snapshot = opened.writer.start_checkpoint(Cause::Room(0)).unwrap();
+        let snapshot = opened.writer.start_checkpoint(CheckpointCause::Room(0)).unwrap();
         let outcome = checkpoint::run(&opened.shared, &opened.backlogs, snapshot).unwrap();
         settle_until_it_waits(&mut opened);
         opened.writer.end_checkpoint(outcome);

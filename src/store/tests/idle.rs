@@ -26,7 +26,7 @@ struct Site {
     options: StoreOptions,
     /// The file of both queues.
     file: Option<u8>,
-    room: Room,
+    room: MessageSpace,
     batches: u64,
     /// The last sequence number of each queue.
     last: [Seq; 3],
@@ -47,7 +47,8 @@ impl Site {
         let media = Arc::<SimMedia>::default();
         InlineStore::create(&media, &options).unwrap();
         let (store, _) = InlineStore::open(media.clone(), &options, Sabotage::default()).unwrap();
-        let mut site = Self { store, media, options, file, room: Room::default(), batches: 0, last: [0; 3] };
+        let mut site =
+            Self { store, media, options, file, room: MessageSpace::default(), batches: 0, last: [0; 3] };
         for queue in [OUTAGE, JOBS].map(QueueId) {
             site.commit([Op::CreateQueue { queue }]);
             site.commit(file.map(|backlog| Op::Place { queue, backlog }));
@@ -66,7 +67,7 @@ impl Site {
 
     /// Sets 100 retained values, each to the length that is given for its number.
     fn retain(&mut self, length: impl Fn(u8) -> usize) {
-        let space = Space::Retained;
+        let space = RowSpace::Retained;
         self.commit((0..100).map(|n| Op::Put { space, key: [n].into(), value: vec![n; length(n)].into() }));
     }
 
@@ -198,7 +199,7 @@ fn messages_that_are_settled_while_a_checkpoint_moves_them_give_their_room_back(
 #[test]
 fn deleted_retained_values_give_their_room_back() {
     let mut site = Site::new(None);
-    let space = Space::Retained;
+    let space = RowSpace::Retained;
     site.retain(|_| LEN);
     site.fill_to(100);
     site.rest();

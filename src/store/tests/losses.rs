@@ -62,7 +62,8 @@ impl Filled {
         let ids = || (1..=queues).map(QueueId);
         let mut ops: Vec<Op> = ids().map(|queue| Op::CreateQueue { queue }).collect();
         for seq in 1..=count {
-            let targets = ids().map(|queue| Target { queue, seq, options: Default::default() }).collect();
+            let targets =
+                ids().map(|queue| EnqueueTarget { queue, seq, options: Default::default() }).collect();
             ops.push(Op::Enqueue { message: noise(seq, len), targets });
         }
         Self { media: stopped_after(options("simulated".as_ref()), &ops), queues, count, len }
@@ -167,9 +168,9 @@ fn a_page_with_messages_needs_a_copy_if_the_list_of_free_pages_is_damaged_too() 
 fn a_page_with_sessions_loses_none_of_5000_and_one_without_a_copy_loses_its_own_rows() {
     let small = || options("simulated".as_ref());
     let cases = [
-        (usual(), Space::Session, 0..=0),
-        (small(), Space::Session, 1..=40),
-        (small(), Space::Retained, 1..=40),
+        (usual(), RowSpace::Session, 0..=0),
+        (small(), RowSpace::Session, 1..=40),
+        (small(), RowSpace::Retained, 1..=40),
     ];
     for (options, space, expected) in cases {
         let row =

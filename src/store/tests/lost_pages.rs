@@ -10,10 +10,10 @@ use tidegate_model::storage::*;
 use super::support::*;
 use crate::backlogs::ColdReader;
 use crate::engine::loader;
-use crate::engine::recover::{self, Opened};
+use crate::engine::recover::{self, RecoveredStore};
 use crate::engine::threads::read_page;
 use crate::media::layout::{Superblock, WAL_AT};
-use crate::media::simulated::{CutStyle, SimMedia};
+use crate::media::simulated::{PowerCutStyle, SimMedia};
 use crate::{Media, StoreError, StoreOptions};
 
 const LEN: usize = 1000;
@@ -64,7 +64,7 @@ fn fill(run: &mut Driver, first: Seq, most: Seq) -> Seq {
 
 /// What is there after a power cut: all that had a receipt, and at most one more.
 fn check(media: &SimMedia, acknowledged: Seq) {
-    let style = CutStyle { grain: 4096, garbage: false };
+    let style = PowerCutStyle { grain: 4096, garbage: false };
     let left = Arc::new(media.after_power_cut(style, &mut || 1));
     let mut run = Driver::open_on(left, small()).unwrap();
     let found = run.read_all(1, 1);
@@ -162,7 +162,8 @@ fn a_page_is_read_after_a_checkpoint_that_found_no_space() {
     run.store.close().unwrap();
     // So small a cache holds no page for long.
     let settings = StoreOptions { cache_bytes: 4096, ..small() }.settings();
-    let Opened { shared, backlogs, .. } = recover::open(media.clone(), &settings, Arc::new(|| {})).unwrap();
+    let RecoveredStore { shared, backlogs, .. } =
+        recover::open(media.clone(), &settings, Arc::new(|| {})).unwrap();
     media.drop_unsynced(0, true);
     let empty = shared.cold.access().unwrap().begin_write().unwrap().commit();
     assert!(empty.is_err(), "redb refuses everything from now on");
@@ -171,7 +172,7 @@ fn a_page_is_read_after_a_checkpoint_that_found_no_space() {
         from: MESSAGES / 2,
         bytes_max: 10_000,
         messages_max: 5,
-        probe: None,
+        skip_condition: None,
         is_browse: false,
     };
     let refused = loader::serve(&shared, &backlogs, &mut ColdReader::default(), &request);

@@ -24,7 +24,8 @@ fn fill(run: &mut Driver, queues: u32, messages: u64, group: u64) -> usize {
             let mut op = enqueue(1, seq, message("t", b"21.5"));
             if let Op::Enqueue { targets, .. } = &mut op {
                 let one = targets[0].clone();
-                targets.extend((2..=queues).map(|queue| Target { queue: QueueId(queue), ..one.clone() }));
+                targets
+                    .extend((2..=queues).map(|queue| EnqueueTarget { queue: QueueId(queue), ..one.clone() }));
             }
             op
         });
@@ -62,7 +63,8 @@ fn large_pages_are_read_as_the_driver_takes_them_and_do_not_delay_a_close() {
     let queue = QueueId(1);
     let bytes_max = 4096;
     let messages_max = 16;
-    let request = PageRequest { queue, from: 1, bytes_max, messages_max, probe: None, is_browse: false };
+    let request =
+        PageRequest { queue, from: 1, bytes_max, messages_max, skip_condition: None, is_browse: false };
     for _ in 0..2 * PAGES {
         run.store.load(request.clone());
     }

@@ -22,7 +22,7 @@ const LARGE: usize = 61_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Model {
     pub queues: BTreeMap<u32, ModelQueue>,
-    pub rows: BTreeMap<(Space, Vec<u8>), Vec<u8>>,
+    pub rows: BTreeMap<(RowSpace, Vec<u8>), Vec<u8>>,
     pub next_queue: u32,
     pub wall: u64,
     messages: u64,
@@ -131,7 +131,7 @@ impl Model {
     }
 
     fn row(&mut self, random: &mut Random, ops: &mut Vec<Op>) {
-        let space = if random.one_in(2) { Space::Retained } else { Space::Session };
+        let space = if random.one_in(2) { RowSpace::Retained } else { RowSpace::Session };
         let key = vec![random.below(20) as u8];
         if random.one_in(3) {
             self.rows.remove(&(space, key.clone()));
@@ -143,7 +143,7 @@ impl Model {
     }
 
     /// The first difference between the model and what recovery reports; bodies are compared elsewhere.
-    pub fn difference(&self, recovered: &Recovered) -> Option<String> {
+    pub fn difference(&self, recovered: &RecoveredState) -> Option<String> {
         let queues: Vec<_> = self
             .queues
             .iter()

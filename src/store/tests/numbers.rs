@@ -139,7 +139,7 @@ fn hostile_names_are_different_rows() {
         &long,
         &long[1..],
     ];
-    let spaces = [Space::Session, Space::Retained, Space::Will, Space::Group, Space::Broker];
+    let spaces = [RowSpace::Session, RowSpace::Retained, RowSpace::Will, RowSpace::Group, RowSpace::Broker];
     let mut rows: Vec<Row> = Vec::new();
     for space in spaces {
         for name in &names {

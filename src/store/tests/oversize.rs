@@ -7,7 +7,7 @@ use tidegate_model::storage::*;
 
 use super::support::*;
 use crate::StoreOptions;
-use crate::media::simulated::{CutStyle, SimMedia};
+use crate::media::simulated::{PowerCutStyle, SimMedia};
 
 const QUEUES: u32 = 3;
 const MESSAGES: Seq = 100;
@@ -26,7 +26,7 @@ fn newcomers() -> Vec<Op> {
         ops.push(Op::CreateQueue { queue: QueueId(queue) });
         ops.extend((1..=MESSAGES).map(|seq| enqueue(queue, seq, noise(seq, 1000))));
     }
-    ops.push(Op::Put { space: Space::Group, key: (*b"k").into(), value: (*b"v").into() });
+    ops.push(Op::Put { space: RowSpace::Group, key: (*b"k").into(), value: (*b"v").into() });
     ops
 }
 
@@ -43,7 +43,7 @@ fn queues_that_are_larger_than_a_record_are_there_as_soon_as_something_refers_to
         let is_off = media.is_off();
         drop(run);
         assert!(acknowledged || is_off, "only the power ends the store");
-        let style = CutStyle { grain: 512, garbage: false };
+        let style = PowerCutStyle { grain: 512, garbage: false };
         let left = Arc::new(media.after_power_cut(style, &mut || random.number()));
         let mut run = Driver::open_on(left, small()).unwrap();
         if run.recovered.rows.is_empty() {
@@ -67,7 +67,7 @@ fn queues_that_are_larger_than_a_record_are_there_as_soon_as_something_refers_to
 fn a_power_cut_leaves_a_batch_with_split_points_up_to_one_of_them() {
     const STEPS: u8 = 20;
     let row = |step: u8, half: u8| Op::Put {
-        space: Space::Will,
+        space: RowSpace::Will,
         key: [step, half].into(),
         value: vec![step; 5000].into(),
     };
@@ -84,7 +84,7 @@ fn a_power_cut_leaves_a_batch_with_split_points_up_to_one_of_them() {
         let is_off = media.is_off();
         drop(run);
         assert!(acknowledged || is_off, "only the power ends the store");
-        let style = CutStyle { grain: 512, garbage: false };
+        let style = PowerCutStyle { grain: 512, garbage: false };
         let left = Arc::new(media.after_power_cut(style, &mut || random.number()));
         let run = Driver::open_on(left, small()).unwrap();
         let keys: Vec<u8> = run.recovered.rows.iter().map(|row| row.1[0]).collect();
@@ -103,7 +103,7 @@ fn a_power_cut_leaves_a_batch_with_split_points_up_to_one_of_them() {
 fn no_message_of_a_new_queue_goes_ahead_of_one_that_it_shares_with_an_old_queue() {
     let mut shared = enqueue(2, 2, numbered(2, 8));
     if let Op::Enqueue { targets, .. } = &mut shared {
-        targets.push(Target { queue: QueueId(1), ..targets[0].clone() });
+        targets.push(EnqueueTarget { queue: QueueId(1), ..targets[0].clone() });
     }
     let own = |seq| enqueue(2, seq, numbered(seq, 8));
     let ops = vec![Op::CreateQueue { queue: QueueId(2) }, own(1), shared, own(3)];

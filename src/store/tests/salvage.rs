@@ -36,11 +36,11 @@ pub(super) fn filled() -> SimMedia {
     let options = small("simulated".as_ref());
     let mut run = Driver::open_on(media.clone(), options.clone()).unwrap();
     run.commit((1..=3).map(|queue| Op::CreateQueue { queue: QueueId(queue) }).collect());
-    run.commit(vec![Op::Put { space: Space::Session, key: (*b"k").into(), value: (*b"v").into() }]);
+    run.commit(vec![Op::Put { space: RowSpace::Session, key: (*b"k").into(), value: (*b"v").into() }]);
     for seq in 1..=TOTAL {
         let mut op = enqueue(1, seq, noise(seq, LEN));
         if let Op::Enqueue { targets, .. } = &mut op {
-            targets.push(Target { queue: QueueId(2), ..targets[0].clone() });
+            targets.push(EnqueueTarget { queue: QueueId(2), ..targets[0].clone() });
         }
         let own = enqueue(3, seq, noise(seq, if seq == 700 { LARGE } else { LEN }));
         let batch = run.submit(vec![op, own], seq % 50 == 0);
@@ -54,7 +54,7 @@ pub(super) fn filled() -> SimMedia {
     let size = u64::from(noise(1, LEN).size());
     run.commit(vec![settle(1, 1, 100, 100 * size), settle(1, 300, 10, 10 * size)]);
     drop(run);
-    SimMedia::holding(media.image())
+    SimMedia::from_image(media.image())
 }
 
 /// What the queues hold by their counters, after what is there was found to be whole.
@@ -88,7 +88,7 @@ pub fn pages_by_kind(whole: &SimMedia) -> BTreeMap<String, Vec<u64>> {
     all.insert("superblock".into(), vec![0, BLOCK_BYTES]);
     all.insert("copies of the first page".into(), (2..6).map(|block| block * BLOCK_BYTES).collect());
     all.insert("first page".into(), vec![layout.cold_at()]);
-    let media: Arc<dyn Media> = Arc::new(SimMedia::holding(whole.image()));
+    let media: Arc<dyn Media> = Arc::new(SimMedia::from_image(whole.image()));
     for (kind, at) in pages_of(&media, layout.cold_at()) {
         all.entry(kind).or_default().push(at);
     }
@@ -106,7 +106,7 @@ fn sectors(whole: &SimMedia) -> BTreeMap<String, Vec<u64>> {
 
 /// What is left of the messages if one sector cannot be read.
 fn left_without(whole: &SimMedia, sector: u64) -> u64 {
-    let damaged = Arc::new(SimMedia::holding(whole.image()));
+    let damaged = Arc::new(SimMedia::from_image(whole.image()));
     damaged.make_unreadable(sector);
     // The program tries this first, and may have written to the file before it meets the sector.
     drop(Driver::open_on(damaged.clone(), small("simulated".as_ref())));
@@ -179,7 +179,7 @@ fn after_a_sector_of_the_wal_that_cannot_be_read_the_records_behind_it_are_there
     let mut random = Random(5);
     for _ in 0..6 {
         let sector = 32768 + random.below((layout.ballast_at() - 32768) / BLOCK_BYTES) * BLOCK_BYTES;
-        let damaged = SimMedia::holding(whole.image());
+        let damaged = SimMedia::from_image(whole.image());
         damaged.make_unreadable(sector);
         let open = |notify| {
             let target = Arc::new(SimMedia::default());
@@ -204,7 +204,7 @@ fn a_damaged_record_of_the_wal_is_told_if_others_follow_it() {
     }
     drop(run);
     let found = |damaged: Option<u64>| {
-        let media = SimMedia::holding(media.image());
+        let media = SimMedia::from_image(media.image());
         let write = |record: u64| media.write_at(WAL_AT + record * BLOCK_BYTES + 50, &[0x5a; 9]);
         damaged.map(write).transpose().unwrap();
         let settings = small("simulated".as_ref()).settings();
@@ -256,7 +256,7 @@ fn a_corrupt_page_ends_the_run_and_the_next_one_has_everything() {
         }
         run.store.close().unwrap();
         let mut run = Driver::open(options.clone()).unwrap();
-        let media: Arc<dyn Media> = Arc::new(SimMedia::holding(std::fs::read(&path).unwrap()));
+        let media: Arc<dyn Media> = Arc::new(SimMedia::from_image(std::fs::read(&path).unwrap()));
         let pages = pages_of(&media, Superblock::read(&*media).unwrap().cold_at());
         let index = pages.iter().find(|(kind, _)| kind == "segment_index, leaf").unwrap();
         let file = std::fs::File::options().write(true).open(&path).unwrap();
@@ -266,8 +266,14 @@ fn a_corrupt_page_ends_the_run_and_the_next_one_has_everything() {
                 let queue = QueueId(1);
                 let bytes_max = 1000;
                 let messages_max = 10;
-                let request =
-                    PageRequest { queue, from: 300, bytes_max, messages_max, probe: None, is_browse: false };
+                let request = PageRequest {
+                    queue,
+                    from: 300,
+                    bytes_max,
+                    messages_max,
+                    skip_condition: None,
+                    is_browse: false,
+                };
                 run.store.load(request);
                 run.wait_failed();
                 drop(run);
@@ -295,11 +301,11 @@ fn messages_of_sound(media: SimMedia) -> u64 {
 #[test]
 fn either_superblock_alone_admits_the_whole_log() {
     let whole = filled().image();
-    let total = messages_of_sound(SimMedia::holding(whole.clone()));
+    let total = messages_of_sound(SimMedia::from_image(whole.clone()));
     for at in [0, BLOCK_BYTES as usize] {
         let mut image = whole.clone();
         image[at..at + 512].fill(0);
-        assert_eq!(messages_of_sound(SimMedia::holding(image)), total);
+        assert_eq!(messages_of_sound(SimMedia::from_image(image)), total);
     }
 }
 
@@ -307,11 +313,11 @@ fn either_superblock_alone_admits_the_whole_log() {
 #[ignore = "slow"]
 fn one_wrong_read_of_a_sound_disk_loses_nothing_at_a_start_or_in_a_recovery() {
     let whole = filled();
-    let total = messages_of_sound(SimMedia::holding(whole.image()));
+    let total = messages_of_sound(SimMedia::from_image(whole.image()));
     let pages = pages_by_kind(&whole).into_values().map(|pages| pages[0]);
     for at in pages.chain((0..4).map(|quarter| WAL_AT + quarter * WAL / 4)) {
         let flaky = || {
-            let media = SimMedia::holding(whole.image());
+            let media = SimMedia::from_image(whole.image());
             media.misread_once(at + 100);
             media
         };
@@ -333,7 +339,7 @@ fn lost_below_a_lost_branch(damage: impl Fn(&mut [u8], &[usize])) -> u64 {
     let mut image = whole.image();
     image[pages["body, root"][0] as usize..][..512].fill(0);
     damage(&mut image, &leaves);
-    let damaged = Arc::new(SimMedia::holding(image));
+    let damaged = Arc::new(SimMedia::from_image(image));
     let options = small("simulated".as_ref());
     let recover = |notify| Store::open_salvaged_on(damaged, Arc::new(SimMedia::default()), options, notify);
     let mut run = Driver::open_with(recover).unwrap();

@@ -22,7 +22,7 @@ fn create() -> Vec<Op> {
 }
 
 fn both(seq: Seq, message: Message) -> Op {
-    let target = |queue| Target { queue: QueueId(queue), seq, options: DeliveryOptions::default() };
+    let target = |queue| EnqueueTarget { queue: QueueId(queue), seq, options: DeliveryOptions::default() };
     Op::Enqueue { message, targets: [target(SCRATCH), target(LASTING)].into_iter().collect() }
 }
 
@@ -79,9 +79,13 @@ fn scratch_queues_give_back_what_they_got_whatever_is_settled_and_deleted() {
                 let targets = model.iter_mut().filter(|_| !random.one_in(3)).map(|(queue, (tail, live))| {
                     *tail += 1;
                     live.insert(*tail - 1, message.clone());
-                    Target { queue: QueueId(*queue), seq: *tail - 1, options: DeliveryOptions::default() }
+                    EnqueueTarget {
+                        queue: QueueId(*queue),
+                        seq: *tail - 1,
+                        options: DeliveryOptions::default(),
+                    }
                 });
-                let targets: Targets = targets.collect();
+                let targets: EnqueueTargets = targets.collect();
                 if !targets.is_empty() {
                     ops.push(Op::Enqueue { message, targets });
                 }
@@ -177,7 +181,7 @@ fn a_flipped_bit_in_the_scratch_file_stops_the_store_before_it_is_delivered() {
         assert!(reason.contains("scratch file") && reason.contains(what), "{reason}");
         drop(run);
 
-        assert!(!media.is_noted_unreadable(), "the main file is sound");
+        assert!(!media.has_unreadable_marker(), "the main file is sound");
         let mut run = Driver::open_on(media, options("unused".as_ref())).unwrap();
         assert_eq!(run.read_all(LASTING, 1)[0].message.payload(), noise(1, 1000).payload());
     }
@@ -211,7 +215,7 @@ fn a_page_that_was_planned_before_its_queue_was_deleted_is_empty_and_no_failure(
         is_browse: false,
         bytes_max: 4096,
         messages_max: 1,
-        probe: None,
+        skip_condition: None,
         indexed: None,
     };
     let written = 0..shared.hot().queues[&query.queue].extents.as_ref().unwrap().end();

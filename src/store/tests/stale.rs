@@ -13,7 +13,7 @@ use crate::Media;
 use crate::cold::database::pages::tests::pages_of;
 use crate::cold::database::{pages, read_copies};
 use crate::media::layout::{BLOCK_BYTES, HEADER_COPY_AT, Superblock, WAL_AT};
-use crate::media::simulated::{CutStyle, SimMedia};
+use crate::media::simulated::{PowerCutStyle, SimMedia};
 
 const SUPERBLOCKS: Range<u64> = 0..HEADER_COPY_AT[0];
 const COPIES: Range<u64> = HEADER_COPY_AT[0]..WAL_AT;
@@ -22,7 +22,7 @@ const FLAGS_AT: usize = 9;
 
 /// Starts on `image`, lets `work` use the store, and returns what a kill then leaves.
 fn killed_after(image: &[u8], work: impl FnOnce(&mut Driver)) -> Vec<u8> {
-    let media = Arc::new(SimMedia::holding(image.to_vec()));
+    let media = Arc::new(SimMedia::from_image(image.to_vec()));
     let mut run = Driver::open_on(media.clone(), small("simulated".as_ref())).unwrap();
     if image.is_empty() {
         run.commit(vec![Op::CreateQueue { queue: QueueId(1) }]);
@@ -41,13 +41,13 @@ fn with_messages(image: &[u8], numbers: Range<Seq>) -> Vec<u8> {
 }
 
 fn stopped(image: &[u8]) -> Vec<u8> {
-    let media = Arc::new(SimMedia::holding(image.to_vec()));
+    let media = Arc::new(SimMedia::from_image(image.to_vec()));
     Driver::open_on(media.clone(), small("simulated".as_ref())).unwrap().store.close().unwrap();
     media.image()
 }
 
 fn layout(image: &[u8]) -> Superblock {
-    Superblock::read(&SimMedia::holding(image.to_vec())).unwrap()
+    Superblock::read(&SimMedia::from_image(image.to_vec())).unwrap()
 }
 
 fn first_page(image: &[u8]) -> Range<u64> {
@@ -111,7 +111,7 @@ fn a_flipped_bit_outside_the_checksums_of_the_first_page_loses_nothing() {
 fn crashes_in_a_checkpoint(crash: fn(&SimMedia, Random) -> Vec<u8>) -> Vec<Vec<u8>> {
     let image = with_messages(&stopped(&with_messages(&[], 1..100)), 100..110);
     let base = layout(&image).cold_at();
-    let media = Arc::new(SimMedia::holding(image));
+    let media = Arc::new(SimMedia::from_image(image));
     let run = Driver::open_on(media.clone(), small("simulated".as_ref())).unwrap();
     let images = Arc::new(Mutex::new(Vec::new()));
     let noted = images.clone();
@@ -132,7 +132,7 @@ fn crashes_in_a_checkpoint(crash: fn(&SimMedia, Random) -> Vec<u8>) -> Vec<Vec<u
 fn a_flipped_flag_of_the_first_page_loses_nothing_after_a_crash_at_any_write_of_a_checkpoint() {
     let kills = crashes_in_a_checkpoint(|media, _| media.image());
     let cuts = crashes_in_a_checkpoint(|media, mut random| {
-        let style = CutStyle { grain: BLOCK_BYTES, garbage: false };
+        let style = PowerCutStyle { grain: BLOCK_BYTES, garbage: false };
         media.after_power_cut(style, &mut || random.number()).image()
     });
     assert!(kills.len() > 10, "{} writes", kills.len());
@@ -153,7 +153,7 @@ fn a_commit_counts_as_unfinished_only_if_no_copy_can_have_named_it_and_a_page_of
     let named = images.iter().position(|image| flags(image) != flags(&images[0])).unwrap();
     let begun = &images[named - 1];
     let finished = &images[named];
-    let medium = |image: &[u8]| Arc::new(SimMedia::holding(image.to_vec())) as Arc<dyn Media>;
+    let medium = |image: &[u8]| Arc::new(SimMedia::from_image(image.to_vec())) as Arc<dyn Media>;
     let is_taken =
         |image: &[u8]| pages::first_page(&medium(image), base).unwrap()[FLAGS_AT] == flags(finished);
     let zeroes = vec![0; finished.len()];

@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tidegate_model::Random;
-use tidegate_model::message::probe::Probe;
+use tidegate_model::message::skip_condition::SkipCondition;
 use tidegate_model::storage::*;
 use tidegate_model::{BrokerConfig, DeliveryOptions, Message, MessageHead, Qos, Wall};
 
-use crate::backlogs::{BacklogLocation, Fill};
+use crate::backlogs::{BacklogLocation, MediaInitializer};
 use crate::media::simulated::SimMedia;
-use crate::state::Notify;
+use crate::state::EventNotifier;
 use crate::{Media, Store, StoreError, StoreOptions};
 
 /// Long enough for any event on a busy machine.
@@ -57,7 +57,10 @@ pub fn noise(n: u64, len: usize) -> Message {
 
 pub fn enqueue(queue: u32, seq: Seq, message: Message) -> Op {
     let options = DeliveryOptions { qos: Qos::AtLeastOnce, ..DeliveryOptions::default() };
-    Op::Enqueue { message, targets: [Target { queue: QueueId(queue), seq, options }].into_iter().collect() }
+    Op::Enqueue {
+        message,
+        targets: [EnqueueTarget { queue: QueueId(queue), seq, options }].into_iter().collect(),
+    }
 }
 
 pub fn settle(queue: u32, first: Seq, count: u64, bytes: u64) -> Op {
@@ -78,7 +81,7 @@ impl BacklogLocation for SimPlace {
         Ok(is_there.then(|| self.0.clone() as Arc<dyn Media>))
     }
 
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
+    fn make(&self, fill: MediaInitializer<'_>) -> Result<Arc<dyn Media>, StoreError> {
         // It has its name only once it is complete.
         let made = Arc::new(SimMedia::default());
         fill(&(made.clone() as Arc<dyn Media>))?;
@@ -86,7 +89,7 @@ impl BacklogLocation for SimPlace {
         Ok(self.0.clone())
     }
 
-    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
+    fn replace(&self, fill: MediaInitializer<'_>) -> Result<PathBuf, StoreError> {
         self.make(fill).map(|_| "/card/backlog.db.damaged-1".into())
     }
 
@@ -98,7 +101,7 @@ impl BacklogLocation for SimPlace {
 /// An open store and the events it has sent.
 pub struct Driver {
     pub store: Store,
-    pub recovered: Recovered,
+    pub recovered: RecoveredState,
     wakeup: Receiver<()>,
     events: VecDeque<StoreEvent>,
     next_batch: u64,
@@ -119,7 +122,7 @@ impl Driver {
     }
 
     pub fn open_with(
-        open: impl FnOnce(Notify) -> Result<(Store, Recovered), StoreError>,
+        open: impl FnOnce(EventNotifier) -> Result<(Store, RecoveredState), StoreError>,
     ) -> Result<Self, StoreError> {
         let (tx, wakeup) = sync_channel(1);
         let tx = Mutex::new(tx);
@@ -249,7 +252,7 @@ impl Driver {
                 StoreEvent::Failed(reason) => self.failed = Some(reason),
                 StoreEvent::Capacity(capacity) => self.capacity = Some(capacity),
                 StoreEvent::Backlog(_, capacity) => self.backlog_capacity = Some(capacity),
-                StoreEvent::Room(..) | StoreEvent::Footprints(_) | StoreEvent::Back => {}
+                StoreEvent::Room(..) | StoreEvent::Footprints(_) | StoreEvent::BacklogAvailable => {}
                 other => self.events.push_back(other),
             }
         }
@@ -261,7 +264,7 @@ impl Driver {
             from,
             bytes_max,
             messages_max: 10_000,
-            probe: None,
+            skip_condition: None,
             is_browse: false,
         })
     }
@@ -275,7 +278,7 @@ impl Driver {
             from,
             bytes_max,
             messages_max: 1,
-            probe: None,
+            skip_condition: None,
             is_browse: false,
         });
         while self.failed.is_none() {
@@ -287,13 +290,13 @@ impl Driver {
     }
 
     /// As large as those of consumers that choose.
-    pub fn page_for(&mut self, queue: u32, from: Seq, probe: Option<Arc<Probe>>) -> Page {
+    pub fn page_for(&mut self, queue: u32, from: Seq, skip_condition: Option<Arc<SkipCondition>>) -> Page {
         self.load(PageRequest {
             queue: QueueId(queue),
             from,
             bytes_max: 64 << 10,
             messages_max: 256,
-            probe,
+            skip_condition,
             is_browse: false,
         })
     }
@@ -303,7 +306,7 @@ impl Driver {
         let queue = QueueId(queue);
         let bytes_max = 1 << 20;
         let messages_max = 10_000;
-        self.load(PageRequest { queue, from, bytes_max, messages_max, probe: None, is_browse: true })
+        self.load(PageRequest { queue, from, bytes_max, messages_max, skip_condition: None, is_browse: true })
     }
 
     /// The number that the next message of a queue will have.

@@ -23,7 +23,7 @@ fn fill(run: &mut Driver, total: u64) {
     for seq in 1..=total {
         let mut op = enqueue(1, seq, numbered(seq, LEN));
         if let Op::Enqueue { targets, .. } = &mut op {
-            let more = [2, 3].map(|queue| Target { queue: QueueId(queue), ..targets[0].clone() });
+            let more = [2, 3].map(|queue| EnqueueTarget { queue: QueueId(queue), ..targets[0].clone() });
             targets.extend(more);
         }
         run.submit(vec![op], seq % 100 == 0);
@@ -31,7 +31,7 @@ fn fill(run: &mut Driver, total: u64) {
     let size = u64::from(numbered(1, LEN).size());
     run.commit(vec![
         settle(1, 1, 10, 10 * size),
-        Op::Put { space: Space::Will, key: (*b"k").into(), value: (*b"v").into() },
+        Op::Put { space: RowSpace::Will, key: (*b"k").into(), value: (*b"v").into() },
     ]);
 }
 

@@ -11,7 +11,7 @@ use super::backlogs::{problems, with_card};
 use super::support::*;
 use crate::backlogs::BacklogOptions;
 use crate::media::layout::WAL_AT;
-use crate::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
+use crate::simulation::{InlineStore, PowerCutStyle, Sabotage, SimMedia};
 use crate::{Media, StoreError, StoreOptions};
 
 const WAL_BYTES: u64 = 128 << 10;
@@ -58,7 +58,7 @@ fn rejection() -> Vec<Op> {
         ops.push(enqueue(DEAD_LETTERS, seq, job));
     }
     ops.push(Op::DeleteQueue { queue: QueueId(ENDING) });
-    ops.push(Op::Put { space: Space::Group, key: (*b"rejected").into(), value: (*b"yes").into() });
+    ops.push(Op::Put { space: RowSpace::Group, key: (*b"rejected").into(), value: (*b"yes").into() });
     ops
 }
 
@@ -146,7 +146,7 @@ impl Stepped {
     }
 
     fn reopen_after_power_cut(self, random: &mut Random) -> Driver {
-        let style = CutStyle { grain: 512, garbage: random.one_in(2) };
+        let style = PowerCutStyle { grain: 512, garbage: random.one_in(2) };
         let mut survive = |media: &SimMedia| Arc::new(media.after_power_cut(style, &mut || random.number()));
         let card = self.card.as_deref().map(&mut survive);
         Driver::open_on(survive(&self.disk), small_options(card.as_ref())).unwrap()
@@ -278,7 +278,7 @@ fn a_disk_that_forgets_the_checkpoint_of_an_unlogged_batch_causes_a_report_of_lo
 
     let wal = &mut stale[WAL_AT as usize..][..WAL_BYTES as usize];
     stepped.disk.read_at(WAL_AT, wal).unwrap();
-    let run = Driver::open_on(Arc::new(SimMedia::holding(stale)), small_options(None)).unwrap();
+    let run = Driver::open_on(Arc::new(SimMedia::from_image(stale)), small_options(None)).unwrap();
     assert!(run.store.tools().loss().is_some());
 }
 

@@ -129,7 +129,9 @@ fn a_checkpoint_with_more_rows_than_the_cache_holds_writes_no_page_again_and_aga
     let mut run = Driver::open(StoreOptions { wal_bytes: 8 << 20, cache_bytes: 512 << 10, ..usual }).unwrap();
     let key = |n: u64| format!("plant/{:05}/state", n * 7919 % ROWS).into_bytes().into();
     run.commit(
-        (0..ROWS).map(|n| Op::Put { space: Space::Retained, key: key(n), value: [7; 83].into() }).collect(),
+        (0..ROWS)
+            .map(|n| Op::Put { space: RowSpace::Retained, key: key(n), value: [7; 83].into() })
+            .collect(),
     );
     let tools = run.store.tools();
     run.store.close().unwrap();

@@ -8,7 +8,7 @@ use tidegate_model::storage::*;
 
 use super::support::*;
 use crate::media::simulated::SimMedia;
-use crate::{Blocks, Media, StoreOptions};
+use crate::{BlockAllocation, Media, StoreOptions};
 
 #[derive(Debug)]
 struct Fat {
@@ -57,8 +57,8 @@ impl Media for Fat {
         Ok(self.room.load(Ordering::Relaxed).saturating_sub(self.size()?))
     }
 
-    fn blocks(&self) -> Blocks {
-        Blocks::ByLength
+    fn blocks(&self) -> BlockAllocation {
+        BlockAllocation::ByLength
     }
 }
 

@@ -43,7 +43,7 @@ fn sectors(whole: &SimMedia) -> BTreeMap<String, Vec<u64>> {
 
 /// What the queue has left after a sector of its file could not be read, and two starts.
 fn left_without(own: &[u8], card: &[u8], sector: u64) -> u64 {
-    let [own, card] = [own, card].map(|image| Arc::new(SimMedia::holding(image.to_vec())));
+    let [own, card] = [own, card].map(|image| Arc::new(SimMedia::from_image(image.to_vec())));
     card.make_unreadable(sector);
     // The reader meets the sector, or the next checkpoint does.
     let mut run = start(&own, &card);

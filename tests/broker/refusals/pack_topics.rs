@@ -2,7 +2,7 @@
 
 use tidegate_model::Qos;
 use tidegate_model::message::MessageId;
-use tidegate_model::pack::{Head, Item, PACK_BYTES_MAX, Sequence, Writer};
+use tidegate_model::pack::{MessageToPack, PACK_BYTES_MAX, PackHead, PackSequence, Writer};
 
 use crate::harness::{GatewayOptions, Login, Message, Version};
 
@@ -11,11 +11,17 @@ const TOPIC_NAME_INVALID: u8 = 0x90;
 /// A pack with one reading that asks for a receipt, on a topic of `topic_bytes`.
 fn pack(topic_bytes: usize) -> Message {
     let parent = "p".repeat(topic_bytes - "/pack".len());
-    let sequence = Some(Sequence { stream: 1, number: 0, first: true, last: false });
-    let mut writer = Writer::new(&Head { queue: "dc".into(), sequence, ..Head::default() });
+    let sequence = Some(PackSequence { stream: 1, number: 0, first: true, last: false });
+    let mut writer = Writer::new(&PackHead { queue: "dc".into(), sequence, ..PackHead::default() });
     let topic = format!("{parent}/a");
     let id = Some(MessageId { run: 1, number: 1 });
-    let reading = Item { topic: &topic, payload: b"21.5", qos: Qos::AtLeastOnce, id, ..Item::default() };
+    let reading = MessageToPack {
+        topic: &topic,
+        payload: b"21.5",
+        qos: Qos::AtLeastOnce,
+        id,
+        ..MessageToPack::default()
+    };
     writer.push(&reading).unwrap();
     Message::new(&format!("{parent}/pack"), writer.finish(PACK_BYTES_MAX).unwrap().bytes, 1)
 }

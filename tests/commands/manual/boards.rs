@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use tidegate_model::BrokerConfig;
-use tidegate_settings::{Environment, Listener, Loaded, Overrides, load};
+use tidegate_settings::{Environment, FlagOverrides, Listener, LoadedConfig, load};
 
 use super::{changed_bridges, completed, configurations};
 use crate::commands::init::{init, said};
@@ -31,12 +31,12 @@ fn scalable(limits: &BrokerConfig) -> [(&'static str, u64); 9] {
     ]
 }
 
-fn load_on(mib: u64, file: Option<&Path>) -> Loaded {
+fn load_on(mib: u64, file: Option<&Path>) -> LoadedConfig {
     let host_name = Some("site-7".to_owned());
     let machine_id = Some("0123456789abcdef0123456789abcdef".to_owned());
     let board =
         Environment { memory_bytes: Some(mib * MIB), host_name, machine_id, ..Environment::default() };
-    load(file, &board, &Overrides::default()).unwrap_or_else(|error| panic!("on {mib} MiB: {error}"))
+    load(file, &board, &FlagOverrides::default()).unwrap_or_else(|error| panic!("on {mib} MiB: {error}"))
 }
 
 /// On each board, `file` fits its budget, and has no unset limit below that of an empty file. If it sets none, it

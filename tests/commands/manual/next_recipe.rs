@@ -1,7 +1,7 @@
 //! Each whole bridge that the manual prints takes a further rule with `%g`, and keeps its one prefix.
 
 use tidegate_bridge::config::LinkConfig;
-use tidegate_settings::{Environment, Overrides, load};
+use tidegate_settings::{Environment, FlagOverrides, load};
 
 use super::configurations;
 use crate::harness::{Page, moved, pages};
@@ -62,7 +62,7 @@ fn link_of(bridge: &str) -> LinkConfig {
     let file = folder.path().join("tidegate.toml");
     std::fs::write(&file, moved(bridge, folder.path())).unwrap();
     let machine = Environment { host_name: Some("some-host".to_owned()), ..Environment::default() };
-    let flags = Overrides { data_dir: Some(folder.path().join("data")), ..Overrides::default() };
+    let flags = FlagOverrides { data_dir: Some(folder.path().join("data")), ..FlagOverrides::default() };
     let mut loaded = load(Some(&file), &machine, &flags).unwrap_or_else(|error| panic!("{error}\n{bridge}"));
     loaded.settings.bridges.remove(0)
 }

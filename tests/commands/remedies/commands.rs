@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use tidegate_model::refusals::{Cause, Refusals, Rejection, Who};
+use tidegate_model::rejections::{RejectedPeer, Rejection, RejectionCause, RejectionLog};
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::shell::quoted;
 use tidegate_model::{Mono, Now, Wall};
@@ -13,12 +13,16 @@ const NAMES: [&str; 4] = ["pump-3", "hall  7, 'east' \"door\"", "$HOME `id` && $
 
 /// The remedy of each rejection of a client that has `name` as its ID, user and topic.
 fn of_rejections(name: &str) -> Vec<Remedy> {
-    let who = Who { client: Some(name), user: Some(name), address: None };
-    let remedy = |cause: &Cause| {
+    let who = RejectedPeer { client: Some(name), user: Some(name), address: None };
+    let remedy = |cause: &RejectionCause| {
         let rejection = Rejection { topic: Some(name), ..Rejection::new(*cause, who, name) };
-        Refusals::default().record(rejection, Now { mono: Mono(0), wall: Wall(0) }).unwrap().entry.remedy()
+        RejectionLog::default()
+            .record(rejection, Now { mono: Mono(0), wall: Wall(0) })
+            .unwrap()
+            .entry
+            .remedy()
     };
-    Cause::ALL.iter().map(remedy).collect()
+    RejectionCause::ALL.iter().map(remedy).collect()
 }
 
 /// The commands in the sources below `path` that build remedies. No gateway has all problems at once, and this

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use tidegate_access::password::{SALT_BYTES, Stored};
+use tidegate_access::password::{PasswordHash, SALT_BYTES};
 
 use super::trace::{Call, Kind, Trace, Tracer};
 use crate::broker::access::reload;
@@ -25,7 +25,7 @@ struct Leftover {
 }
 
 fn write_generation(folder: &Path, generation: usize) {
-    let hash = Stored::create(b"secret", &[1; SALT_BYTES]);
+    let hash = PasswordHash::create(b"secret", &[1; SALT_BYTES]);
     fs::write(folder.join("passwords"), format!("user-{generation}:{hash}\n")).unwrap();
     fs::write(folder.join("acl"), format!("allow write topic-{generation} user *\n")).unwrap();
 }

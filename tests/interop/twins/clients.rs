@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use tidegate_mqtt::property::PropertyId;
-use tidegate_mqtt::{DecodeLimits, Decoded, PacketType, decode_next};
+use tidegate_mqtt::{DecodeLimits, DecodeOutcome, PacketType, decode_next};
 
 use super::packets::PacketLog;
 use super::process::{PASSWORD, USER};
@@ -73,7 +73,7 @@ fn peek_connack_properties(client: &Client) -> Vec<PropertyId> {
     eventually("CONNACK", PATIENCE, || {
         let length = socket.peek(&mut bytes).map_err(|error| error.to_string())?;
         match decode_next(client.version, &bytes[..length], &DecodeLimits::PROTOCOL) {
-            Ok(Decoded::Packet { packet: tidegate_mqtt::Packet::Connack(connack), .. }) => {
+            Ok(DecodeOutcome::Packet { packet: tidegate_mqtt::Packet::Connack(connack), .. }) => {
                 Ok(connack.properties.iter().map(|property| property.id()).collect())
             }
             other => Err(format!("{other:?}")),

@@ -1,7 +1,7 @@
 //! Single situations, each with exactly what the central broker may get.
 
 use tidegate_bridge::config::budget::BudgetConfig;
-use tidegate_bridge::config::template::Template;
+use tidegate_bridge::config::template::TopicTemplate;
 
 use super::*;
 
@@ -191,7 +191,7 @@ fn only_the_values_of_a_broker_that_leaves_the_ring_are_sent_again() {
 #[test]
 fn a_new_rule_brings_its_values_once_and_exempt_rules_bring_none_again() {
     let plain = Rule { retain: false, ..rule("plain/#") };
-    let many = Rule { remote_topic: Some(Template::parse("all").unwrap()), ..rule("many/#") };
+    let many = Rule { remote_topic: Some(TopicTemplate::parse("all").unwrap()), ..rule("many/#") };
     let mut bridge = LinkConfig { out: vec![plain, many, rule("s/#")], ..bridge() };
     let mut world = site("a", &bridge);
     for topic in ["plain/1", "many/1", "s/1", "t/1"] {

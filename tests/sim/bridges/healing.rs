@@ -1,6 +1,6 @@
 //! When a trouble at the central broker is over, the bridge is as good as new, without an operator.
 
-use tidegate_bridge::presence::Presence;
+use tidegate_bridge::presence::PresenceConfig;
 
 use super::*;
 use crate::kit::mqtt::{self, Publish};
@@ -105,7 +105,7 @@ fn assert_fresh_report_arrives(world: &mut World) {
 
 fn healthy_site(seed: u64, tells: Tells) -> World {
     let health = (tells == Tells::FleetReports).then(|| HEALTH.into());
-    let presence = Presence { online: ONLINE.into(), health, ..Presence::default() };
+    let presence = PresenceConfig { online: ONLINE.into(), health, ..PresenceConfig::default() };
     let bridge = LinkConfig {
         inbound: vec![rule("commands/#"), rule("setpoints/#")],
         presence: (tells != Tells::Nothing).then_some(presence),

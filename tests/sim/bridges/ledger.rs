@@ -1,9 +1,9 @@
 //! The ledger of a bridge with all features on. After every step it must balance, and its terms must agree
 //! with what the devices, the operator and the wire have seen.
 
-use tidegate_bridge::config::OnDenial;
+use tidegate_bridge::config::DenialPolicy;
 use tidegate_model::limits::WHOLE_DISK;
-use tidegate_model::status::{BridgeStatus, Denial, LinkSnapshot, Terms};
+use tidegate_model::status::{BridgeStatus, DenialOutcome, LedgerCounts, LinkSnapshot};
 use tidegate_model::{Durability, Overflow, QueueLimits, TopicRule};
 
 use super::retained::{RINGS, Run, SINGLE, random_links};
@@ -93,7 +93,7 @@ fn audit(world: &World) -> CheckResult {
 }
 
 fn draw_on_denial(links: Vec<LinkConfig>, random: &mut Random) -> Vec<LinkConfig> {
-    let on_denial = *random.pick(&[OnDenial::DeadLetter, OnDenial::Retry]);
+    let on_denial = *random.pick(&[DenialPolicy::DeadLetter, DenialPolicy::Retry]);
     links.into_iter().map(|link| LinkConfig { on_denial, ..link }).collect()
 }
 
@@ -182,7 +182,7 @@ fn operate(world: &mut World) {
 }
 
 fn is_denial_retried(link: &LinkSnapshot) -> bool {
-    link.progress.last_refusal.as_ref().is_some_and(|last| last.denial == Some(Denial::Queued))
+    link.progress.last_refusal.as_ref().is_some_and(|last| last.denial == Some(DenialOutcome::Queued))
 }
 
 /// Counts the steps with each term above 0. Fails at the first thing that does not agree.
@@ -228,7 +228,7 @@ fn the_ledger_balances_and_agrees_with_the_wire_after_every_step() {
     let count = seeds::number("TIDEGATE_LEDGER_SEEDS", SEEDS_DEFAULT);
     let tally = seeds::run_all(seeds::first(count), |seed| play(begin(seed), None).unwrap());
     if count >= SEEDS_DEFAULT {
-        let terms = Terms::default();
+        let terms = LedgerCounts::default();
         for (term, _) in terms.entered().into_iter().chain(terms.left()) {
             tally.require(&[term]);
         }

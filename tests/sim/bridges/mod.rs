@@ -17,10 +17,10 @@ mod world;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_bridge::config::address::Address;
-use tidegate_bridge::config::standbys::Standbys;
+use tidegate_bridge::config::standbys::StandbyKind;
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_broker::operate::SearchAction;
-use tidegate_model::link::placement::backups;
+use tidegate_model::bridge::placement::backups;
 use tidegate_model::{BrokerConfig, ConnId, MessageHead, Priority, Qos};
 
 use crate::kit::{NEVER, Random, SECOND, Tally, commands, seeds};
@@ -70,7 +70,8 @@ fn links(hosts: &str, bridge: &LinkConfig) -> Vec<LinkConfig> {
 fn ring_of(list: &[(&str, u8)], bridge: &LinkConfig) -> Vec<LinkConfig> {
     let link = |(name, weight): &(&str, u8)| {
         let addresses = [*name].into_iter().chain(backups(list, name, "gateway")).map(address).collect();
-        LinkConfig { addresses, standbys: Standbys::Others, ..bridge.clone() }.for_broker(name, *weight)
+        LinkConfig { addresses, standbys: StandbyKind::OtherShards, ..bridge.clone() }
+            .for_broker(name, *weight)
     };
     list.iter().map(link).collect()
 }

@@ -1,7 +1,7 @@
 //! Values that have to be sent again: after a restore, on an operator's command, and when a pack was a
 //! duplicate or a queue has dropped them.
 
-use tidegate_bridge::config::template::Template;
+use tidegate_bridge::config::template::TopicTemplate;
 
 use super::retained::{Run, random_links, seed_count, topics};
 use super::*;
@@ -217,7 +217,7 @@ fn the_command_resends_each_value_to_its_central_broker_also_after_an_outage_and
 
 #[test]
 fn a_rule_with_remote_topic_resends_nothing() {
-    let events = Rule { remote_topic: Some(Template::parse("events/%t").unwrap()), ..rule("s/#") };
+    let events = Rule { remote_topic: Some(TopicTemplate::parse("events/%t").unwrap()), ..rule("s/#") };
     let mut world = site("a,b", &LinkConfig { out: vec![events, rule("t/#")], ..bridge() });
     for topic in ["s/1", "t/1"] {
         world.retain(topic, "x", QOS1);

@@ -3,7 +3,7 @@
 use std::cell::RefMut;
 use std::sync::LazyLock;
 
-use tidegate_bridge::link::Detached;
+use tidegate_bridge::link::DetachReason;
 use tidegate_bridge::status::{LinkSnapshot, LinkState};
 use tidegate_broker::Broker;
 use tidegate_broker::operate::SearchAction;
@@ -339,7 +339,7 @@ impl World {
         for why in links.flat_map(|link| link.detached.drain(..)) {
             assert_eq!(
                 why,
-                Detached::Closed(CloseReason::Administrative),
+                DetachReason::Closed(CloseReason::Administrative),
                 "only an operator detaches a link"
             );
             self.detachments += 1;
@@ -359,7 +359,7 @@ impl Central {
         let pack = pack::read(&message.payload).unwrap();
         self.packs.push(pack.entries.len());
         for entry in pack.entries {
-            assert!(pack::may_hold(PACK_TOPIC, &entry.topic), "{}", entry.topic);
+            assert!(pack::may_contain(PACK_TOPIC, &entry.topic), "{}", entry.topic);
             let is_new = entry.id.is_none_or(|id| self.seen.insert((pack.head.queue.clone(), id)));
             let retained = self.retained.get(&entry.topic).map_or(&[][..], String::as_bytes);
             let is_needless = entry.id.is_some_and(MessageId::is_resent) && *retained == *entry.payload;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_model::status::Terms;
+use tidegate_model::status::LedgerCounts;
 
 use super::model::{Kind, LIFETIME_SECS, Message};
 use super::setup::BOUNDED_MESSAGES;
@@ -196,11 +196,11 @@ impl Matching {
     }
 }
 
-fn entered(ledger: &Terms) -> u64 {
+fn entered(ledger: &LedgerCounts) -> u64 {
     ledger.entered().iter().map(|(_, count)| count).sum()
 }
 
-fn left(ledger: &Terms) -> u64 {
+fn left(ledger: &LedgerCounts) -> u64 {
     ledger.left().iter().map(|(_, count)| count).chain(ledger.dropped.values()).sum()
 }
 

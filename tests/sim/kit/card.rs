@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use tidegate_store::simulation::{BacklogLocation, Fill, SimMedia};
+use tidegate_store::simulation::{BacklogLocation, MediaInitializer, SimMedia};
 use tidegate_store::{BacklogOptions, Media, StoreError};
 
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl BacklogLocation for Slot {
         Ok(self.file().map(|file| file as Arc<dyn Media>))
     }
 
-    fn make(&self, fill: Fill<'_>) -> Result<Arc<dyn Media>, StoreError> {
+    fn make(&self, fill: MediaInitializer<'_>) -> Result<Arc<dyn Media>, StoreError> {
         let made = Arc::new(SimMedia::default());
         made.share_power_of(&self.power);
         let media: Arc<dyn Media> = made.clone();
@@ -58,7 +58,7 @@ impl BacklogLocation for Slot {
         Ok(media)
     }
 
-    fn replace(&self, fill: Fill<'_>) -> Result<PathBuf, StoreError> {
+    fn replace(&self, fill: MediaInitializer<'_>) -> Result<PathBuf, StoreError> {
         self.make(fill).map(|_| "/card/backlog.db.damaged-1".into())
     }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use tidegate_broker::{Broker, Effect};
 use tidegate_model::{
-    AckHold, BrokerConfig, ClientCommand, ClientEvent, ConnId, Delivery, Mono, Now, Qos, Recovered,
+    AckHold, BrokerConfig, ClientCommand, ClientEvent, ConnId, Delivery, Mono, Now, Qos, RecoveredState,
     SessionExpiry, StoreEvent, Wall,
 };
 use tidegate_store::simulation::InlineStore;
@@ -50,7 +50,7 @@ impl Core {
         Self::restore(disks.open().unwrap(), Broker::new(limits.clone(), seed), now)
     }
 
-    pub fn restore((store, recovered): (InlineStore, Recovered), mut broker: Broker, now: Now) -> Self {
+    pub fn restore((store, recovered): (InlineStore, RecoveredState), mut broker: Broker, now: Now) -> Self {
         broker.restore(recovered, now).unwrap();
         Self { broker, store, now, failure: None, loaded: 0, events: VecDeque::new() }
     }

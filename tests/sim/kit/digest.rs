@@ -63,15 +63,15 @@ fn add_op(op: &Op) {
 }
 
 pub fn add_load(request: &PageRequest, now: Now) {
-    let PageRequest { queue, from, bytes_max, messages_max, probe, is_browse } = request;
-    add_fields((now, queue, from, bytes_max, messages_max, probe.is_some(), is_browse));
+    let PageRequest { queue, from, bytes_max, messages_max, skip_condition, is_browse } = request;
+    add_fields((now, queue, from, bytes_max, messages_max, skip_condition.is_some(), is_browse));
 }
 
 pub fn add_event(conn: ConnId, event: &ClientEvent, now: Now) {
     add_fields((now, conn, discriminant(event)));
     match event {
         ClientEvent::Connected(connected) => add_fields(connected),
-        ClientEvent::Refused(reason) => add_fields(reason),
+        ClientEvent::Rejected(reason) => add_fields(reason),
         ClientEvent::Published { tag, qos, outcome } => add_fields((tag, qos, outcome)),
         ClientEvent::Released { tag, known } => add_fields((tag, known)),
         ClientEvent::Subscribed { tag, outcomes } => add_fields((tag, outcomes)),
@@ -80,7 +80,7 @@ pub fn add_event(conn: ConnId, event: &ClientEvent, now: Now) {
         ClientEvent::Consuming { tag, consumer, outcome } => add_fields((tag, consumer, outcome)),
         ClientEvent::Cancelled { tag, existed } => add_fields((tag, existed)),
         ClientEvent::Wanted { filters } => add_fields(filters),
-        ClientEvent::WantedChanged { answer, at } => add_fields((answer, at)),
+        ClientEvent::WantedChanged { response_number, at } => add_fields((response_number, at)),
         ClientEvent::Alarms(publishers) => add_fields(publishers),
         ClientEvent::JobsWait => {}
         ClientEvent::PackReceipt(message) => add_message(message),

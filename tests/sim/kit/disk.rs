@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tidegate_model::storage::RecoveredQueue;
-use tidegate_model::{BrokerConfig, Message, PageRequest, Recovered};
-use tidegate_store::simulation::{CutStyle, InlineStore, Sabotage, SimMedia};
+use tidegate_model::{BrokerConfig, Message, PageRequest, RecoveredState};
+use tidegate_store::simulation::{InlineStore, PowerCutStyle, Sabotage, SimMedia};
 use tidegate_store::{StoreError, StoreOptions};
 
 use super::Random;
@@ -52,7 +52,7 @@ impl Disks {
         self.card.get_or_insert_with(|| Card::new(&self.own))
     }
 
-    pub fn open(&self) -> Result<(InlineStore, Recovered), StoreError> {
+    pub fn open(&self) -> Result<(InlineStore, RecoveredState), StoreError> {
         let backlogs = self.card.iter().map(Card::options).collect();
         InlineStore::open(self.own.clone(), &StoreOptions { backlogs, ..self.options.clone() }, self.sabotage)
     }
@@ -64,11 +64,11 @@ impl Disks {
 
     /// The power fails, if it has not yet. What was not synced is written, lost or garbled.
     pub fn lose_power(&mut self, random: &mut Random) {
-        let style = CutStyle { grain: *random.pick(&[512, 4096]), garbage: random.one_in(2) };
+        let style = PowerCutStyle { grain: *random.pick(&[512, 4096]), garbage: random.one_in(2) };
         self.lose_power_as(style, random);
     }
 
-    pub fn lose_power_as(&mut self, style: CutStyle, random: &mut Random) {
+    pub fn lose_power_as(&mut self, style: PowerCutStyle, random: &mut Random) {
         self.own.cut_power();
         self.survive(|file| file.after_power_cut(style, &mut || random.number()));
     }
@@ -103,8 +103,14 @@ pub fn read_queue(
     while from < queue.tail {
         let bytes_max = 4000;
         let messages_max = 16;
-        let request =
-            PageRequest { queue: queue.queue, from, bytes_max, messages_max, probe: None, is_browse: false };
+        let request = PageRequest {
+            queue: queue.queue,
+            from,
+            bytes_max,
+            messages_max,
+            skip_condition: None,
+            is_browse: false,
+        };
         let page = store.page(&request).map_err(NotStarted::Store)?;
         if page.is_unavailable {
             return Ok(None);

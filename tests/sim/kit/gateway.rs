@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidegate_model::status::Terms;
-use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
+use tidegate_model::status::LedgerCounts;
+use tidegate_model::time::{ClockState, DATE_MIN, StartupClocks, SystemDate};
 use tidegate_model::{Message, Mono, Wall};
-use tidegate_settings::{Environment, Overrides, Settings};
+use tidegate_settings::{Environment, FlagOverrides, Settings};
 use tidegate_store::simulation::{InlineStore, SimMedia};
 
 use super::disk::{self, Disks};
@@ -56,7 +56,7 @@ pub struct DateError {
 #[derive(Default)]
 pub struct Counters {
     /// Of its first bridge.
-    pub ledger: Terms,
+    pub ledger: LedgerCounts,
     /// Messages that have expired in any queue, link or pack.
     pub expired: u64,
     pub expired_by_queue: BTreeMap<String, u64>,
@@ -78,7 +78,7 @@ impl Counters {
             expired: broker.stats().dropped_expired + broker.stats().expired_in_bridge,
             expired_by_queue: by_queue.collect(),
             dropped_by_queue: dropped.collect(),
-            not_retained: broker.stats().retained_refused,
+            not_retained: broker.stats().retained_rejected,
         }
     }
 }
@@ -246,7 +246,8 @@ impl Gateway {
             self.disks = Disks::new(disk::options(&self.settings.limits));
         }
         let opened = self.disks.open().unwrap();
-        let clocks = Start { mono: Mono(0), system: self.date(net), boot_id: self.boots, uptime_millis };
+        let clocks =
+            StartupClocks { mono: Mono(0), system: self.date(net), boot_id: self.boots, uptime_millis };
         let random = Random(self.random.number());
         let process = Process::start((self.host, net), self.settings.clone(), opened, clocks, random);
         self.process = Some(process);
@@ -279,7 +280,7 @@ pub fn load(config: &str) -> Settings {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("tidegate.toml");
     std::fs::write(&file, config).unwrap();
-    let loaded = tidegate_settings::load(Some(&file), &Environment::default(), &Overrides::default());
+    let loaded = tidegate_settings::load(Some(&file), &Environment::default(), &FlagOverrides::default());
     let mut settings = loaded.unwrap_or_else(|error| panic!("{error}\n{config}")).settings;
     let limits = &mut settings.limits;
     limits.wal_bytes = WAL_BYTES;

@@ -3,15 +3,15 @@
 use tidegate_broker::Broker;
 use tidegate_model::time::SystemDate;
 use tidegate_model::{ClientEvent, ConnId, Now, PageRequest, Protocol, StoreEvent};
-use tidegate_net::hub::{Hub, Output};
-use tidegate_net::origin::{Origin, PeerAddress};
+use tidegate_net::hub::{Hub, PendingOutput};
+use tidegate_net::origin::{ConnectionOrigin, PeerAddress};
 use tidegate_store::simulation::InlineStore;
 
 use super::digest;
 
 /// Accepts a local connection. `None`: the hub has no room for it.
 pub fn open(hub: &mut Hub, protocol: Protocol, now: Now) -> Option<ConnId> {
-    hub.open(protocol, Origin::plain(PeerAddress::Local), now)
+    hub.open(protocol, ConnectionOrigin::plain(PeerAddress::Local), now)
 }
 
 /// Tells the broker the system's date. Returns whether that has changed its calendar.
@@ -55,8 +55,10 @@ pub fn handle_store_events(hub: &mut Hub, store: &InlineStore, failure: &mut Opt
 /// One write to a socket that has `room` for so many bytes. `None`: nothing was written.
 pub fn write(hub: &mut Hub, id: ConnId, room: usize, now: Now) -> Option<Vec<u8>> {
     let bytes: Vec<u8> = match hub.output(id)? {
-        Output::Single(bytes) => bytes[..room.min(bytes.len())].to_vec(),
-        Output::Many(slices) => slices.iter().flat_map(|slice| slice.iter()).take(room).copied().collect(),
+        PendingOutput::Single(bytes) => bytes[..room.min(bytes.len())].to_vec(),
+        PendingOutput::Many(slices) => {
+            slices.iter().flat_map(|slice| slice.iter()).take(room).copied().collect()
+        }
     };
     if bytes.is_empty() {
         return None;

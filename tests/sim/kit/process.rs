@@ -10,11 +10,11 @@ use std::task::{Context, Poll, Waker};
 use tidegate_admin::Overview;
 use tidegate_bridge::config::LinkConfig;
 use tidegate_broker::Broker;
-use tidegate_driver::Reporter;
-use tidegate_driver::links::tasks::{Request, links_channel};
+use tidegate_driver::StatusReporter;
+use tidegate_driver::links::tasks::{LinkTaskRequest, links_channel};
 use tidegate_driver::links::{self, RunningLinks};
-use tidegate_model::time::{Start, SystemDate};
-use tidegate_model::{ClientEvent, ConnId, Mono, Now, Protocol, Recovered, Timeline};
+use tidegate_model::time::{StartupClocks, SystemDate};
+use tidegate_model::{ClientEvent, ConnId, Mono, Now, Protocol, RecoveredState, Timeline};
 use tidegate_net::hub::Hub;
 use tidegate_settings::Settings;
 use tidegate_store::simulation::InlineStore;
@@ -56,10 +56,10 @@ pub struct Process {
     now: Rc<Cell<Now>>,
     random: Random,
     sockets: BTreeMap<ConnId, Socket>,
-    reporter: Reporter,
+    reporter: StatusReporter,
     reloader: Option<Reloader>,
     reload: Option<Vec<LinkConfig>>,
-    requests: mpsc::Receiver<Request>,
+    requests: mpsc::Receiver<LinkTaskRequest>,
     ending: Option<(Vec<String>, oneshot::Sender<()>)>,
     commit_at: Option<Mono>,
     sample_at: Mono,
@@ -70,8 +70,8 @@ impl Process {
     pub fn start(
         (host, net): (Host, &mut Net),
         mut settings: Settings,
-        (store, recovered): (InlineStore, Recovered),
-        clocks: Start,
+        (store, recovered): (InlineStore, RecoveredState),
+        clocks: StartupClocks,
         mut random: Random,
     ) -> Self {
         let mut broker = Broker::new(settings.limits.clone(), random.number());
@@ -83,7 +83,7 @@ impl Process {
         links::prepare(&mut broker, &mut settings.bridges, now);
         broker.set_expected(settings.expected_devices(&Default::default()), now);
         let (links, requests) = links_channel();
-        let reporter = Reporter::without_io(&settings, links.clone());
+        let reporter = StatusReporter::without_io(&settings, links.clone());
         let Poll::Ready(running) = poll(pin!(RunningLinks::start(links, settings.bridges))) else {
             unreachable!("the first order finds room")
         };
@@ -259,11 +259,11 @@ impl Process {
             return ended.send(()).is_ok();
         }
         match self.requests.try_recv() {
-            Ok(Request::Start(links)) => {
+            Ok(LinkTaskRequest::Start(links)) => {
                 let start = |(config, status)| LinkDriver::new(config, status, self.random.number());
                 self.links.extend(links.into_iter().map(start));
             }
-            Ok(Request::End(names, ended)) => {
+            Ok(LinkTaskRequest::End(names, ended)) => {
                 let ending = self.links.iter_mut().filter(|link| names.contains(&link.config.name));
                 for link in ending {
                     link.begin_stop(now);
@@ -283,7 +283,7 @@ impl Process {
         }
         let mut has_read = false;
         for (id, socket) in &self.sockets {
-            if hub.is_blocked(*id) || hub.is_ending(*id) || hub.answers_are_full() {
+            if hub.is_blocked(*id) || hub.is_ending(*id) || hub.pending_acks_are_full() {
                 continue;
             }
             match net.read(*socket) {

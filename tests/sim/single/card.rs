@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use tidegate_model::limits::QueueRule;
 use tidegate_model::{BrokerConfig, QueueDef, QueueLimits};
-use tidegate_store::simulation::{CutStyle, SimMedia};
+use tidegate_store::simulation::{PowerCutStyle, SimMedia};
 
 use super::action::{Action, Pace, Step};
 use super::gateway::Scale;
@@ -101,7 +101,7 @@ impl Card {
 
 /// What a removed file holds: all that was synced, and some of the rest.
 fn synced(file: &SimMedia, random: &mut Random) -> SimMedia {
-    let style = CutStyle { grain: 512, garbage: random.one_in(2) };
+    let style = PowerCutStyle { grain: 512, garbage: random.one_in(2) };
     file.after_power_cut(style, &mut || random.number())
 }
 
@@ -140,7 +140,7 @@ fn other(scale: Scale) -> Arc<SimMedia> {
         disks.open().unwrap().0.close().unwrap();
         slot.file().expect("the store has made a file").image()
     });
-    Arc::new(SimMedia::holding(image.clone()))
+    Arc::new(SimMedia::from_image(image.clone()))
 }
 
 /// The same steps with a card.
@@ -215,7 +215,7 @@ impl World {
             return;
         }
         for status in gateway.store.backlogs() {
-            let waits = status.away.is_some() && status.queues > 0;
+            let waits = status.unavailable.is_some() && status.queues > 0;
             self.tally.count("card: steps with messages unavailable", u64::from(waits));
             self.tally.count("card: steps with a full one", u64::from(status.is_full));
             self.tally.count("card: steps with messages there", u64::from(status.stored_bytes > 0));

@@ -1,7 +1,7 @@
 //! The STOMP frames that a worker receives.
 
 use tidegate_stomp::client::Client;
-use tidegate_stomp::{Command, Decoded, Frame, FrameWriter, Version};
+use tidegate_stomp::{Command, DecodeOutcome, Frame, FrameWriter, Version};
 
 /// The headers that identify a delivery in ACK and NACK.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,9 +45,9 @@ pub enum Incoming {
 pub fn decode(client: &mut Client, input: &[u8]) -> Result<Option<(Option<Incoming>, usize)>, String> {
     match client.receive(input) {
         Err(error) => Err(format!("the gateway sent what is no STOMP: {error}")),
-        Ok(Decoded::Incomplete { .. }) => Ok(None),
-        Ok(Decoded::Gap { consumed }) => Ok(Some((None, consumed))),
-        Ok(Decoded::Frame { frame, consumed }) => Ok(Some((Some(parse(&frame)?), consumed))),
+        Ok(DecodeOutcome::Incomplete { .. }) => Ok(None),
+        Ok(DecodeOutcome::Gap { consumed }) => Ok(Some((None, consumed))),
+        Ok(DecodeOutcome::Frame { frame, consumed }) => Ok(Some((Some(parse(&frame)?), consumed))),
     }
 }
 

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use tidegate_broker::Broker;
 use tidegate_model::limits::QueueRule;
 use tidegate_model::memory::{Charge, Pool};
-use tidegate_model::storage::Space;
-use tidegate_model::time::Start;
+use tidegate_model::storage::RowSpace;
+use tidegate_model::time::StartupClocks;
 use tidegate_model::{
-    AckHold, BrokerConfig, Message, Mono, Now, Overflow, QueueId, QueueLimits, Recovered, Timeline,
+    AckHold, BrokerConfig, Message, Mono, Now, Overflow, QueueId, QueueLimits, RecoveredState, Timeline,
 };
 use tidegate_net::hub::Hub;
 use tidegate_store::StoreOptions;
@@ -68,7 +68,7 @@ impl Scale {
         let queue_bytes_max = if self == Self::Oversize { 4 << 10 } else { options.queue_bytes_max };
         let create = || Disks::new(StoreOptions { queue_bytes_max, ..options.clone() }).own.image();
         let image = EMPTY[self as usize].get_or_init(create);
-        Disks::holding(SimMedia::holding(image.clone()), options)
+        Disks::holding(SimMedia::from_image(image.clone()), options)
     }
 }
 
@@ -158,8 +158,8 @@ pub struct Content {
 }
 
 /// The queues in which committed transactions hold messages that they have not moved yet.
-fn moving(recovered: &Recovered) -> Vec<QueueId> {
-    let rows = recovered.rows.iter().filter(|row| row.0 == Space::Moving);
+fn moving(recovered: &RecoveredState) -> Vec<QueueId> {
+    let rows = recovered.rows.iter().filter(|row| row.0 == RowSpace::Moving);
     rows.filter_map(|(_, key, _)| Some(QueueId(u32::from_be_bytes(*key.first_chunk()?)))).collect()
 }
 
@@ -191,7 +191,7 @@ impl Gateway {
     /// Opens the store, compares its counters with a full scan, and restores the broker.
     pub fn start(
         disks: &Disks,
-        clocks: Start,
+        clocks: StartupClocks,
         seed: u64,
         setup: Setup,
     ) -> Result<(Self, Content), NotStarted> {
@@ -268,7 +268,7 @@ impl Gateway {
 
     /// The store is so far behind that nothing may be read.
     pub fn store_queue_is_full(&self) -> bool {
-        self.store.pending_memory() > self.limits.store_queue_bytes_max || self.hub.answers_are_full()
+        self.store.pending_memory() > self.limits.store_queue_bytes_max || self.hub.pending_acks_are_full()
     }
 
     /// Hands the round's operations to the store, then the page requests.
@@ -377,9 +377,9 @@ fn fill_pools(broker: &Broker) -> Vec<Charge> {
     ]
 }
 
-fn retained(recovered: &Recovered) -> Result<BTreeMap<String, Number>, NotStarted> {
+fn retained(recovered: &RecoveredState) -> Result<BTreeMap<String, Number>, NotStarted> {
     let mut all = BTreeMap::new();
-    for (_, key, value) in recovered.rows.iter().filter(|row| row.0 == Space::Retained) {
+    for (_, key, value) in recovered.rows.iter().filter(|row| row.0 == RowSpace::Retained) {
         let topic = String::from_utf8_lossy(key).into_owned();
         let message = Message::decode(&Bytes::copy_from_slice(value)).ok();
         let n = message.and_then(|message| number(message.payload()));
@@ -395,7 +395,7 @@ fn retained(recovered: &Recovered) -> Result<BTreeMap<String, Number>, NotStarte
 type Scanned = BTreeMap<QueueId, Vec<Number>>;
 
 /// Reads every queue and compares it with the counts from recovery. `None`: a backlog file is missing.
-fn scan(store: &mut InlineStore, recovered: &Recovered) -> Result<Option<Scanned>, NotStarted> {
+fn scan(store: &mut InlineStore, recovered: &RecoveredState) -> Result<Option<Scanned>, NotStarted> {
     let mut all = BTreeMap::new();
     let mut is_unavailable = false;
     for queue in &recovered.queues {

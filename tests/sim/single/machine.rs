@@ -1,6 +1,6 @@
 //! The clocks of the simulated machine, and the time by which the models judge expiry.
 
-use tidegate_model::time::{ClockState, Start, SystemDate};
+use tidegate_model::time::{ClockState, StartupClocks, SystemDate};
 use tidegate_model::{Mono, Wall};
 
 use crate::kit::gateway::DATE_AT_START;
@@ -50,8 +50,8 @@ impl Machine {
         SystemDate { date, state: ClockState::Confirmed }
     }
 
-    pub fn start(&self) -> Start {
+    pub fn start(&self) -> StartupClocks {
         let uptime_millis = self.elapsed - self.booted;
-        Start { mono: Mono(0), system: self.system(), boot_id: self.reboots + 1, uptime_millis }
+        StartupClocks { mono: Mono(0), system: self.system(), boot_id: self.reboots + 1, uptime_millis }
     }
 }

@@ -28,7 +28,7 @@ mod world;
 
 use action::{Step, Theme};
 use run::{STEPS, run, seed};
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::testing::say_skipped;
 use tidegate_store::simulation::Sabotage;
 use world::Planted;
@@ -370,19 +370,19 @@ fn the_simulation_notices_transactions_that_are_committed_in_two_steps() {
 #[test]
 #[ignore = "slow"]
 fn the_simulation_notices_prepared_transactions_that_are_not_stored() {
-    let sabotage = Sabotage { rows_lost: Some(Space::Prepared), ..Sabotage::default() };
+    let sabotage = Sabotage { rows_lost: Some(RowSpace::Prepared), ..Sabotage::default() };
     is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });
 }
 
 #[test]
 #[ignore = "slow"]
 fn the_simulation_notices_decisions_that_are_not_stored() {
-    let sabotage = Sabotage { rows_lost: Some(Space::Decided), ..Sabotage::default() };
+    let sabotage = Sabotage { rows_lost: Some(RowSpace::Decided), ..Sabotage::default() };
     is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });
 }
 
 #[test]
 fn the_simulation_notices_redeliveries_that_are_not_flagged_after_a_kill() {
-    let sabotage = Sabotage { rows_frozen: Some(Space::NamedQueue), ..Sabotage::default() };
+    let sabotage = Sabotage { rows_frozen: Some(RowSpace::NamedQueue), ..Sabotage::default() };
     is_noticed(Theme::Queues, Planted { sabotage, ..Planted::default() });
 }

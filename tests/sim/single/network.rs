@@ -1,7 +1,7 @@
 //! The connections between the clients and the gateway, and one round of the gateway's driver.
 
 use tidegate_model::{ConnId, Protocol};
-use tidegate_net::hub::Turn;
+use tidegate_net::hub::ReadOutcome;
 
 use super::action::Pace;
 use super::packets;
@@ -141,13 +141,13 @@ impl World {
         let gateway = self.gateway();
         let now = gateway.now();
         let turn = gateway.hub.received(id, bytes, now);
-        if turn == Turn::Congested && gives_up {
+        if turn == ReadOutcome::Congested && gives_up {
             gateway.hub.stop_waiting();
         }
         gateway.submit_if_large();
         if let Some(wire) = self.wire(peer) {
-            wire.ended |= turn == Turn::End;
-            wire.blocked = turn == Turn::Blocked;
+            wire.ended |= turn == ReadOutcome::End;
+            wire.blocked = turn == ReadOutcome::Blocked;
         }
     }
 

@@ -4,7 +4,9 @@ use std::num::NonZeroU16;
 
 use tidegate_model::api::SubscribeOutcome;
 use tidegate_model::{ClientCommand, ClientEvent, ConnectRequest, Delivery, Qos, SessionExpiry};
-use tidegate_mqtt::{DecodeLimits, Decoded, Packet, PacketId, PacketType, ReasonCode, Version, decode_next};
+use tidegate_mqtt::{
+    DecodeLimits, DecodeOutcome, Packet, PacketId, PacketType, ReasonCode, Version, decode_next,
+};
 
 use super::roles::Role;
 use crate::kit::commands;
@@ -90,8 +92,8 @@ impl Outgoing {
 pub fn decode(version: Version, input: &[u8]) -> Result<Option<(Incoming, usize)>, String> {
     match decode_next(version, input, &DecodeLimits::PROTOCOL) {
         Err(error) => Err(format!("the gateway sent what is no MQTT: {error:?}")),
-        Ok(Decoded::Incomplete { .. }) => Ok(None),
-        Ok(Decoded::Packet { packet, consumed }) => Ok(Some((parse(&packet), consumed))),
+        Ok(DecodeOutcome::Incomplete { .. }) => Ok(None),
+        Ok(DecodeOutcome::Packet { packet, consumed }) => Ok(Some((parse(&packet), consumed))),
     }
 }
 
@@ -127,7 +129,7 @@ pub fn event(event: ClientEvent) -> Incoming {
         ClientEvent::Connected(connected) => {
             Incoming::Connack { reason: 0, present: connected.session_present }
         }
-        ClientEvent::Refused(_) => Incoming::Connack { reason: 0x97, present: false },
+        ClientEvent::Rejected(_) => Incoming::Connack { reason: 0x97, present: false },
         ClientEvent::Subscribed { tag, outcomes } => {
             let code = match outcomes.first() {
                 Some(SubscribeOutcome::Granted(qos)) => *qos as u8,

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tidegate_broker::operate::{Condition, Found, SearchAction, SearchRange};
+use tidegate_broker::operate::{SearchAction, SearchCondition, SearchRange, SearchResult};
 use tidegate_model::api::Selector;
-use tidegate_model::message::fields::Dated;
+use tidegate_model::message::fields::DatedMessage;
 
 use super::action::Pace;
 use super::roles::{self, BRIDGE, DURABLE_SUB, GROUP, QUEUE_CONSUMER};
@@ -22,7 +22,7 @@ const RANGE: SearchRange = SearchRange { from: 0, end: 0, count: 20 };
 struct Only(Number);
 
 impl Selector for Only {
-    fn wants(&self, message: Dated<'_>, _: u32) -> bool {
+    fn wants(&self, message: DatedMessage<'_>, _: u32) -> bool {
         number(message.0.payload()) == Some(self.0)
     }
 
@@ -34,7 +34,7 @@ impl Selector for Only {
 impl World {
     pub(super) fn purge_subscriber(&mut self) -> CheckResult {
         let Some(session) = self.any_with_backlog() else { return Ok(()) };
-        let Some(shown) = self.search(session, &Condition::default(), SearchAction::Show)? else {
+        let Some(shown) = self.search(session, &SearchCondition::default(), SearchAction::Show)? else {
             return Ok(());
         };
         let numbers: Vec<Number> =
@@ -44,7 +44,7 @@ impl World {
         }
 
         let n = *self.random.pick(&numbers);
-        let only = Condition { selector: Some(Arc::new(Only(n))), ..Condition::default() };
+        let only = SearchCondition { selector: Some(Arc::new(Only(n))), ..SearchCondition::default() };
         let Some(purge) = self.search(session, &only, SearchAction::Purge)? else { return Ok(()) };
         if purge.done > 0 {
             self.model.purged(session, n);
@@ -68,9 +68,9 @@ impl World {
     fn search(
         &mut self,
         session: usize,
-        condition: &Condition,
+        condition: &SearchCondition,
         action: SearchAction<'_>,
-    ) -> Result<Option<Found>, String> {
+    ) -> Result<Option<SearchResult>, String> {
         for _ in 0..ROUNDS_MAX {
             let now = self.gateway().now();
             let hub = &mut self.gateway().hub;

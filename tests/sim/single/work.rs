@@ -109,7 +109,7 @@ impl World {
                 let broker = self.gateway().hub.broker();
                 let has_waiting = |at: &usize| {
                     let mut all = broker.queues().filter(|one| of_topic(one.name) == Some(*at));
-                    all.any(|one| one.messages > u64::from(one.inflight))
+                    all.any(|one| one.messages > u64::from(one.in_flight))
                 };
                 let queue =
                     (0..QUEUES.len()).map(|n| (queue + n) % QUEUES.len()).find(has_waiting).unwrap_or(queue);

@@ -1,6 +1,6 @@
 //! The clients, the gateway, its disks and clocks, and the order of events within a step.
 
-use tidegate_store::simulation::{CutStyle, Sabotage};
+use tidegate_store::simulation::{PowerCutStyle, Sabotage};
 
 use super::action::{Action, Pace, Step};
 use super::client::Client;
@@ -35,7 +35,7 @@ pub struct Planted {
 /// How the power fails.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cut {
-    style: CutStyle,
+    style: PowerCutStyle,
     pub(super) again: u32,
 }
 
@@ -66,7 +66,7 @@ pub struct World {
 
 impl World {
     pub fn new(scale: Scale, planted: Planted) -> Result<Self, String> {
-        let style = CutStyle { grain: 512, garbage: false };
+        let style = PowerCutStyle { grain: 512, garbage: false };
         let mut world = Self {
             disks: Disks { sabotage: planted.sabotage, ..scale.disks() },
             gateway: None,
@@ -184,7 +184,7 @@ impl World {
     }
 
     pub(super) fn count_refusals(&mut self) {
-        let now = self.gateway().hub.broker().stats().refused_quota;
+        let now = self.gateway().hub.broker().stats().rejected_quota;
         self.model.refusals += now - std::mem::replace(&mut self.refused, now);
     }
 
@@ -201,7 +201,7 @@ impl World {
         self.tally.count("dropped for the bridge", link.map_or(0, |queue| queue.counters.dropped_new));
         let stats = gateway.hub.broker().stats();
         for (name, value) in [
-            ("refused: quota", stats.refused_quota),
+            ("refused: quota", stats.rejected_quota),
             ("published again with QoS 2", stats.published_again),
             ("redelivered", stats.redelivered),
             ("dropped: oldest", stats.dropped_oldest),
@@ -334,7 +334,7 @@ impl World {
             Action::SpaceBack => self.give_space(),
             Action::PowerCut { after, again, page_grain, garbage } => {
                 let grain = if *page_grain { 4096 } else { 512 };
-                self.cut = Cut { style: CutStyle { grain, garbage: *garbage }, again: *again };
+                self.cut = Cut { style: PowerCutStyle { grain, garbage: *garbage }, again: *again };
                 self.disks.own.cut_power_after(*after);
             }
             Action::Kill => {

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use tidegate_broker::Broker;
-use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
+use tidegate_model::time::{ClockState, DATE_MIN, StartupClocks, SystemDate};
 use tidegate_model::{
     AckHold, BrokerConfig, ClientCommand, ConnId, Message, Mono, SessionExpiry, Timeline, Wall,
 };
-use tidegate_store::simulation::CutStyle;
+use tidegate_store::simulation::PowerCutStyle;
 
 use crate::kit::core::Core;
 use crate::kit::disk::Disks;
@@ -88,7 +88,7 @@ struct Site {
     tally: Tally,
 }
 
-fn start(disks: &Disks, clocks: Start) -> (Core, Timeline) {
+fn start(disks: &Disks, clocks: StartupClocks) -> (Core, Timeline) {
     let opened = disks.open().unwrap();
     let mut broker =
         Broker::new(BrokerConfig { hold: AckHold::OFF, ..BrokerConfig::default() }, clocks.uptime_millis);
@@ -110,7 +110,7 @@ impl Site {
         let system = SystemDate { date: Wall(date), state };
         let is_true = shows == Shows::Truth;
         let (mut core, timeline) =
-            start(&disks, Start { mono: Mono(0), system, boot_id: 1, uptime_millis: 0 });
+            start(&disks, StartupClocks { mono: Mono(0), system, boot_id: 1, uptime_millis: 0 });
         core.leave_subscribed(READER, "reader", "t");
         core.run();
         Self {
@@ -252,7 +252,7 @@ impl Site {
         self.truth += 1 + self.random.below(longest);
         if is_power_cut {
             self.reboot();
-            self.disks.lose_power_as(CutStyle { grain: 512, garbage: true }, &mut self.random);
+            self.disks.lose_power_as(PowerCutStyle { grain: 512, garbage: true }, &mut self.random);
         } else {
             self.disks.kill();
         }
@@ -261,7 +261,7 @@ impl Site {
         self.show(shows);
         let boot_id = self.boots.len() as u64;
         let uptime_millis = self.uptime();
-        let clocks = Start { mono: Mono(0), system: self.system(), boot_id, uptime_millis };
+        let clocks = StartupClocks { mono: Mono(0), system: self.system(), boot_id, uptime_millis };
         (self.core, self.timeline) = start(&self.disks, clocks);
         self.pass(1);
     }

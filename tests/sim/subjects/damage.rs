@@ -206,7 +206,7 @@ fn holds(record: &[u8], name: &str) -> bool {
 #[ignore = "slow"]
 fn each_record_of_the_wal_is_garbled_in_turn_and_costs_only_what_it_held() {
     let image = history();
-    let mut whole = Rig::on(SimMedia::holding(image.clone()));
+    let mut whole = Rig::on(SimMedia::from_image(image.clone()));
     assert_eq!(whole.core.store.loss(), None);
     let (all, dead) = whole.drain();
     assert_eq!((all.len(), dead.len()), (4 + 4 + 1 + 30 + 1, 0), "{all:?}");
@@ -223,7 +223,7 @@ fn each_record_of_the_wal_is_garbled_in_turn_and_costs_only_what_it_held() {
         for byte in &mut damaged[sector..sector + 512] {
             *byte ^= 0xa5;
         }
-        let first = Rig::on(SimMedia::holding(damaged));
+        let first = Rig::on(SimMedia::from_image(damaged));
         let loss = first.core.store.loss().unwrap_or_else(|| panic!("record {n}: no loss is reported"));
         let mut second = Rig::on(first.disks.own.after_kill());
         assert_eq!(second.core.store.loss().as_ref(), Some(&loss), "record {n}: after a kill");
@@ -278,7 +278,7 @@ fn a_move_that_a_crash_interrupts_is_not_applied_in_part_whichever_record_is_los
             for unwritten in &records[last + 1..] {
                 damaged[unwritten.clone()].fill(0);
             }
-            let mut rig = Rig::on(SimMedia::holding(damaged));
+            let mut rig = Rig::on(SimMedia::from_image(damaged));
             assert!(rig.core.store.loss().is_some());
             let (arrived, dead) = rig.drain();
             let expected = if lost == commit { (2, 16) } else { (18, 0) };
@@ -314,7 +314,7 @@ fn a_lost_commit_whose_acknowledgement_a_checkpoint_has_is_reported_with_its_mes
     let image = rig.disks.own.image();
     let commit =
         records(&image).into_iter().find(|record| holds(&image[record.clone()], "result-0")).unwrap();
-    let mut rig = Rig::on(SimMedia::holding(garbled(&image, &commit)));
+    let mut rig = Rig::on(SimMedia::from_image(garbled(&image, &commit)));
     assert_eq!(rig.core.store.loss().map(|loss| loss.messages), Some(1));
     let (arrived, dead) = rig.drain();
     assert!(!arrived.contains("job") && !arrived.contains("result-0") && dead.is_empty(), "{arrived:?}");

@@ -7,7 +7,7 @@
 
 use tidegate_model::api::Will;
 use tidegate_model::limits::WHOLE_DISK;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{
     BrokerConfig, ClientCommand, ClientEvent, ConnId, Durability, MessageHead, Mono, Qos, SessionExpiry,
     TopicRule,
@@ -267,7 +267,7 @@ fn run(seed: u64, planted: Planted) -> Result<Tally, String> {
     let mut random = Random(seed);
     let mut tally = Tally::default();
     let mut disks = Disks::new(disk::options(&limits));
-    disks.sabotage.rows_lost = (planted == Planted::LostWills).then_some(Space::Will);
+    disks.sabotage.rows_lost = (planted == Planted::LostWills).then_some(RowSpace::Will);
 
     let mut core = Core::start(&disks, &limits, seed, crate::kit::core::START);
     core.leave_subscribed(OBSERVER, "observer", "#");

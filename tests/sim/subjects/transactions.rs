@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use tidegate_model::{ConnId, Protocol};
-use tidegate_stomp::{Command, DecodeLimits, Decoded, Version, decode_next};
+use tidegate_stomp::{Command, DecodeLimits, DecodeOutcome, Version, decode_next};
 
 use crate::kit::disk::{Disks, NotStarted, RECOVERY_OPERATIONS};
 use crate::kit::{Random, Tally, hub, seeds};
@@ -198,8 +198,8 @@ impl Site {
         let mut frames = vec![];
         while at < bytes.len() {
             match decode_next(Version::V12, &bytes[at..], &DecodeLimits::UNBOUNDED) {
-                Ok(Decoded::Gap { consumed }) => at += consumed,
-                Ok(Decoded::Frame { frame, consumed }) => {
+                Ok(DecodeOutcome::Gap { consumed }) => at += consumed,
+                Ok(DecodeOutcome::Frame { frame, consumed }) => {
                     at += consumed;
                     let headers = frame.headers.iter();
                     frames.push(Frame {

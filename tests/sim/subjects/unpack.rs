@@ -12,7 +12,7 @@ mod sender;
 use tidegate_broker::Broker;
 use tidegate_model::api::RetainHandling;
 use tidegate_model::limits::QueueRule;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{
     BrokerConfig, ClientCommand, ClientEvent, ConnId, DeliveryId, Qos, QueueLimits, SessionExpiry,
     SubscribeOptions,
@@ -254,7 +254,7 @@ fn a_pack_that_is_larger_than_a_record_comes_out_once_wherever_the_power_fails()
 
 #[test]
 fn lost_notes_and_acknowledgements_before_the_commit_are_caught() {
-    let notes_lost = Sabotage { rows_lost: Some(Space::Broker), ..Sabotage::default() };
+    let notes_lost = Sabotage { rows_lost: Some(RowSpace::Broker), ..Sabotage::default() };
     for sabotage in [notes_lost, Sabotage { acknowledge_early: true, ..Sabotage::default() }] {
         assert!((1..=SEEDS).any(|seed| std::panic::catch_unwind(|| run(seed, sabotage)).is_err()));
     }

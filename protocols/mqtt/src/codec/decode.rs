@@ -1,6 +1,6 @@
 //! Bodies of packets other than CONNECT.
 
-use super::Frame;
+use super::FixedHeader;
 use super::decode_connect::decode_connect;
 use crate::error::{DecodeError, Malformed, ProtocolViolation};
 use crate::limits::DecodeLimits;
@@ -16,12 +16,12 @@ use crate::types::{PacketId, PacketType, Qos, Version};
 
 /// What decoding a body depends on, beside the body.
 #[derive(Clone, Copy)]
-struct Rules<'l> {
+struct DecodeContext<'l> {
     version: Version,
     limits: &'l DecodeLimits,
 }
 
-impl Rules<'_> {
+impl DecodeContext<'_> {
     #[inline]
     fn properties<'a>(
         &self,
@@ -38,11 +38,11 @@ impl Rules<'_> {
 /// Decodes the body of a packet whose header passed [`super::check_header`].
 pub(crate) fn decode_body<'a>(
     version: Version,
-    frame: &Frame,
+    frame: &FixedHeader,
     body: &'a [u8],
     limits: &DecodeLimits,
 ) -> Result<Packet<'a>, DecodeError> {
-    let rules = Rules { version, limits };
+    let rules = DecodeContext { version, limits };
     let mut reader = Reader::new(body);
     let reader = &mut reader;
     match frame.packet_type {
@@ -95,7 +95,7 @@ pub(crate) fn decode_publish<'a>(
         Qos::AtMostOnce => None,
         Qos::AtLeastOnce | Qos::ExactlyOnce => Some(reader.packet_id()?),
     };
-    let properties = Rules { version, limits }.properties(&mut reader, PropertyContext::Publish)?;
+    let properties = DecodeContext { version, limits }.properties(&mut reader, PropertyContext::Publish)?;
     if let Err(fault) = check_topic_name(topic) {
         accept_faulty_topic(version, fault, &properties)?;
     }
@@ -135,7 +135,10 @@ fn reason(reader: &mut Reader<'_>, packet: PacketType) -> Result<ReasonCode, Dec
         .ok_or(Malformed::ReasonCode { code }.into())
 }
 
-fn connack<'a>(rules: Rules<'_>, reader: &mut Reader<'a>) -> Result<Connack<Properties<'a>>, DecodeError> {
+fn connack<'a>(
+    rules: DecodeContext<'_>,
+    reader: &mut Reader<'a>,
+) -> Result<Connack<Properties<'a>>, DecodeError> {
     let flags = reader.u8()?;
     let reason = match rules.version {
         Version::V5 => reason(reader, PacketType::Connack)?,
@@ -157,9 +160,9 @@ fn connack<'a>(rules: Rules<'_>, reader: &mut Reader<'a>) -> Result<Connack<Prop
 
 /// The four acknowledgements of a PUBLISH. Reason and properties may be left out (MQTT 5.0, 3.4.2.1).
 fn ack<'a>(
-    rules: Rules<'_>,
+    rules: DecodeContext<'_>,
     reader: &mut Reader<'a>,
-    frame: &Frame,
+    frame: &FixedHeader,
     context: PropertyContext,
 ) -> Result<Ack<Properties<'a>>, DecodeError> {
     let packet_id = reader.packet_id()?;
@@ -176,7 +179,7 @@ fn ack<'a>(
 
 /// The property block at the end of a packet that may leave it out.
 fn optional_properties<'a>(
-    rules: Rules<'_>,
+    rules: DecodeContext<'_>,
     reader: &mut Reader<'a>,
     context: PropertyContext,
 ) -> Result<Properties<'a>, DecodeError> {
@@ -189,7 +192,7 @@ fn optional_properties<'a>(
 }
 
 fn subscribe<'a>(
-    rules: Rules<'_>,
+    rules: DecodeContext<'_>,
     reader: &mut Reader<'a>,
 ) -> Result<Subscribe<Properties<'a>, SubscribeFilters<'a>>, DecodeError> {
     let packet_id = reader.packet_id()?;
@@ -199,7 +202,7 @@ fn subscribe<'a>(
 }
 
 fn suback<'a>(
-    rules: Rules<'_>,
+    rules: DecodeContext<'_>,
     reader: &mut Reader<'a>,
 ) -> Result<Suback<Properties<'a>, ReasonCodes<'a>>, DecodeError> {
     let packet_id = reader.packet_id()?;
@@ -209,7 +212,7 @@ fn suback<'a>(
 }
 
 fn unsubscribe<'a>(
-    rules: Rules<'_>,
+    rules: DecodeContext<'_>,
     reader: &mut Reader<'a>,
 ) -> Result<Unsubscribe<Properties<'a>, TopicFilters<'a>>, DecodeError> {
     let packet_id = reader.packet_id()?;
@@ -219,7 +222,7 @@ fn unsubscribe<'a>(
 }
 
 fn unsuback<'a>(
-    rules: Rules<'_>,
+    rules: DecodeContext<'_>,
     reader: &mut Reader<'a>,
 ) -> Result<Unsuback<Properties<'a>, ReasonCodes<'a>>, DecodeError> {
     let packet_id = reader.packet_id()?;
@@ -234,7 +237,7 @@ fn unsuback<'a>(
 
 /// DISCONNECT; reason and properties may be left out (MQTT 5.0, 3.14.2.1).
 fn disconnect<'a>(
-    rules: Rules<'_>,
+    rules: DecodeContext<'_>,
     reader: &mut Reader<'a>,
 ) -> Result<Disconnect<Properties<'a>>, DecodeError> {
     if !rules.version.is_v5() {
@@ -249,7 +252,7 @@ fn disconnect<'a>(
 }
 
 /// AUTH; reason and properties may be left out together (MQTT 5.0, 3.15.2.1).
-fn auth<'a>(rules: Rules<'_>, reader: &mut Reader<'a>) -> Result<Auth<Properties<'a>>, DecodeError> {
+fn auth<'a>(rules: DecodeContext<'_>, reader: &mut Reader<'a>) -> Result<Auth<Properties<'a>>, DecodeError> {
     if reader.is_empty() {
         return Ok(Auth { reason: ReasonCode::Success, properties: Properties::EMPTY });
     }

@@ -1,6 +1,6 @@
 //! CONNECT, the packet that names its own version.
 
-use super::Frame;
+use super::FixedHeader;
 use crate::error::{DecodeError, Malformed};
 use crate::limits::DecodeLimits;
 use crate::packet::{Connect, Will};
@@ -36,7 +36,7 @@ fn read_protocol(reader: &mut Reader<'_>) -> Result<(Version, bool), DecodeError
 }
 
 /// The version of the CONNACK for a faulty CONNECT: the one it names, or the nearest for an unknown level.
-pub(crate) fn version_to_answer_in(body: &[u8]) -> Option<Version> {
+pub(crate) fn connack_version(body: &[u8]) -> Option<Version> {
     match read_protocol(&mut Reader::new(body)) {
         Ok((version, _)) => Some(version),
         Err(DecodeError::UnsupportedVersion { level }) if level & !BRIDGE_BIT > 5 => Some(Version::V5),
@@ -47,7 +47,7 @@ pub(crate) fn version_to_answer_in(body: &[u8]) -> Option<Version> {
 
 /// Decodes the body of CONNECT and checks the fixed header by the version that it names.
 pub(super) fn decode_connect<'a>(
-    frame: &Frame,
+    frame: &FixedHeader,
     reader: &mut Reader<'a>,
     limits: &DecodeLimits,
 ) -> Result<Connect<'a>, DecodeError> {

@@ -11,7 +11,7 @@ mod encode_connect;
 pub(crate) mod write;
 
 pub(crate) use decode::{decode_bare_ack, decode_body, decode_publish};
-pub(crate) use decode_connect::version_to_answer_in;
+pub(crate) use decode_connect::connack_version;
 pub use encode::{Encode, PublishHeader, encode_publish_header, publish_len};
 
 use crate::error::{DecodeError, LimitExceeded, Malformed};
@@ -21,7 +21,7 @@ use crate::types::{PacketType, Version};
 
 /// The fixed header of a packet (MQTT 5.0, 2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Frame {
+pub struct FixedHeader {
     /// Packet type and flags.
     pub first_byte: u8,
     /// The packet's kind.
@@ -32,7 +32,7 @@ pub struct Frame {
     pub remaining_len: u32,
 }
 
-impl Frame {
+impl FixedHeader {
     /// Bytes of the whole packet.
     #[inline]
     pub const fn total_len(&self) -> usize {
@@ -42,7 +42,7 @@ impl Frame {
 
 /// What the start of an input holds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Decoded<'a> {
+pub enum DecodeOutcome<'a> {
     /// The packet is not complete.
     Incomplete {
         /// Bytes that the input must have to be worth another look: the size of the whole packet once its
@@ -64,7 +64,7 @@ pub enum Decoded<'a> {
 /// A reserved packet type, a remaining length of more than four bytes or with padding, or a packet above
 /// `packet_bytes_max`: all that can be known before the body arrives and the version matters.
 #[inline]
-pub fn peek(input: &[u8], packet_bytes_max: u32) -> Result<Option<Frame>, DecodeError> {
+pub fn peek(input: &[u8], packet_bytes_max: u32) -> Result<Option<FixedHeader>, DecodeError> {
     let Some((&first_byte, rest)) = input.split_first() else {
         return Ok(None);
     };
@@ -83,7 +83,7 @@ pub fn peek(input: &[u8], packet_bytes_max: u32) -> Result<Option<Frame>, Decode
     if bytes > packet_bytes_max {
         return Err(LimitExceeded::PacketBytes { bytes, bytes_max: packet_bytes_max }.into());
     }
-    Ok(Some(Frame { first_byte, packet_type, header_len, remaining_len }))
+    Ok(Some(FixedHeader { first_byte, packet_type, header_len, remaining_len }))
 }
 
 /// Bytes of the fixed header and the remaining length, which has no padding `[MQTT-1.5.5-1]` (MQTT 3.1.1,
@@ -135,23 +135,23 @@ pub fn decode_next<'a>(
     version: Version,
     input: &'a [u8],
     limits: &DecodeLimits,
-) -> Result<Decoded<'a>, DecodeError> {
+) -> Result<DecodeOutcome<'a>, DecodeError> {
     let Some(frame) = peek(input, limits.packet_bytes_max)? else {
-        return Ok(Decoded::Incomplete { needed: input.len() + 1 });
+        return Ok(DecodeOutcome::Incomplete { needed: input.len() + 1 });
     };
     check_header(version, &frame)?;
     let consumed = frame.total_len();
     let Some(body) = input.get(usize::from(frame.header_len)..consumed) else {
-        return Ok(Decoded::Incomplete { needed: consumed });
+        return Ok(DecodeOutcome::Incomplete { needed: consumed });
     };
     let packet = decode_body(version, &frame, body, limits)?;
-    Ok(Decoded::Packet { packet, consumed })
+    Ok(DecodeOutcome::Packet { packet, consumed })
 }
 
 /// Checks what the version says about the fixed header. CONNECT, which brings the version, is checked by its
 /// decoder.
 #[inline]
-pub(crate) fn check_header(version: Version, frame: &Frame) -> Result<(), DecodeError> {
+pub(crate) fn check_header(version: Version, frame: &FixedHeader) -> Result<(), DecodeError> {
     if frame.packet_type == PacketType::Connect {
         return Ok(());
     }
@@ -163,7 +163,7 @@ pub(crate) fn check_header(version: Version, frame: &Frame) -> Result<(), Decode
 
 /// The reserved flags `[MQTT-2.1.3-1]`. MQTT 3.1 does not fix them, and sets DUP when it repeats a PUBREL,
 /// SUBSCRIBE or UNSUBSCRIBE.
-fn check_flags(version: Version, frame: &Frame) -> Result<(), DecodeError> {
+fn check_flags(version: Version, frame: &FixedHeader) -> Result<(), DecodeError> {
     if frame.packet_type == PacketType::Auth && !version.is_v5() {
         return Err(Malformed::PacketType.into());
     }

@@ -47,7 +47,7 @@ impl InboundAliases {
 
 /// How a topic goes out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outbound {
+pub(super) enum AliasChoice {
     /// The client knows the alias: no topic name.
     Known(TopicAlias),
     /// The name and the alias that stands for it from now on.
@@ -75,16 +75,16 @@ impl OutboundAliases {
         self.topics.get(usize::from(alias.get()) - 1).map(|(_, topic)| &**topic)
     }
 
-    pub(super) fn find(&self, topic: &str, aliases_max: u16, bytes_max: u32) -> Outbound {
+    pub(super) fn find(&self, topic: &str, aliases_max: u16, bytes_max: u32) -> AliasChoice {
         let hash = hash(topic);
         let known = |(other, name): &(u32, Box<str>)| *other == hash && **name == *topic;
         if let Some(at) = self.topics.iter().position(known) {
-            return alias_at(at).map_or(Outbound::Plain, Outbound::Known);
+            return alias_at(at).map_or(AliasChoice::Plain, AliasChoice::Known);
         }
         let fits = self.bytes + topic.len() <= bytes_max as usize;
         match alias_at(self.topics.len()).filter(|alias| alias.get() <= aliases_max && fits) {
-            Some(alias) => Outbound::Fresh(alias),
-            None => Outbound::Plain,
+            Some(alias) => AliasChoice::Fresh(alias),
+            None => AliasChoice::Plain,
         }
     }
 
@@ -125,12 +125,12 @@ mod tests {
     #[test]
     fn outbound_aliases_end_at_the_first_of_both_bounds() {
         let mut table = OutboundAliases::default();
-        assert_eq!(table.find("aa", 2, 100), Outbound::Fresh(alias(1)));
+        assert_eq!(table.find("aa", 2, 100), AliasChoice::Fresh(alias(1)));
         table.push("aa");
-        assert_eq!(table.find("aa", 2, 100), Outbound::Known(alias(1)));
-        assert_eq!(table.find("bbb", 2, 4), Outbound::Plain);
-        assert_eq!(table.find("bb", 2, 4), Outbound::Fresh(alias(2)));
+        assert_eq!(table.find("aa", 2, 100), AliasChoice::Known(alias(1)));
+        assert_eq!(table.find("bbb", 2, 4), AliasChoice::Plain);
+        assert_eq!(table.find("bb", 2, 4), AliasChoice::Fresh(alias(2)));
         table.push("bb");
-        assert_eq!(table.find("cc", 2, 100), Outbound::Plain);
+        assert_eq!(table.find("cc", 2, 100), AliasChoice::Plain);
     }
 }

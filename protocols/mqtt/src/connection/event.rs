@@ -9,7 +9,7 @@ use thiserror::Error;
 
 /// Outcome of [`super::Connection::receive`].
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Received<'a> {
+pub enum ReceiveOutcome<'a> {
     /// A packet was consumed.
     Event {
         /// Bytes to remove from the front of the input once the event was handled.
@@ -24,7 +24,7 @@ pub enum Received<'a> {
         needed: usize,
     },
     /// A packet is complete but its turn has not come; nothing was consumed. Either CONNACK is not written yet,
-    /// or the client has `inflight_publishes_max` messages unacknowledged. The driver stops reading and calls
+    /// or the client has `in_flight_publishes_max` messages unacknowledged. The driver stops reading and calls
     /// again after it has written CONNACK or an acknowledgement.
     Blocked,
 }
@@ -41,7 +41,7 @@ pub enum Event<'a> {
         /// The message.
         packet_id: PacketId,
         /// The acknowledgement to write.
-        answer: DuplicateAnswer,
+        ack: DuplicateAck,
     },
     /// The client has taken a QoS 1 message.
     Puback(Ack<Properties<'a>>),
@@ -72,7 +72,7 @@ pub enum Event<'a> {
 
 /// How a resent PUBLISH is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DuplicateAnswer {
+pub enum DuplicateAck {
     /// Nothing: the first copy is still in flight, and its acknowledgement covers both.
     Pending,
     /// PUBREC was sent already, now or on an earlier connection: `pubrec` again, with success.

@@ -1,9 +1,9 @@
 //! Messages from the client: identifiers in use, quota, aliases.
 
 use super::alias::InboundAliases;
-use super::event::{DuplicateAnswer, Event, InboundPublish, Received, TopicRef, Violation};
+use super::event::{DuplicateAck, Event, InboundPublish, ReceiveOutcome, TopicRef, Violation};
 use super::{Connection, Extras};
-use crate::codec::{Frame, decode_publish};
+use crate::codec::{FixedHeader, decode_publish};
 use crate::id_table::IdTable;
 use crate::packet::Publish;
 use crate::property::{Properties, PropertyId};
@@ -48,7 +48,7 @@ enum PublishAdmission {
     /// New as well, though its identifier belongs to a QoS 2 message that was not released.
     Beside,
     /// Known: acknowledge it. If it does not count against the quota yet, it does from now on.
-    Duplicate(DuplicateAnswer),
+    Duplicate(DuplicateAck),
     /// The PUBLISH stays unread until an earlier message frees its identifier or a place in the quota.
     Wait,
 }
@@ -88,9 +88,9 @@ impl InboundIds {
             return self.judge_beside(window, id, state, dup);
         }
         match (qos, state & STAGE) {
-            (Qos::AtLeastOnce, PENDING_1) if dup => Ok(PublishAdmission::Duplicate(DuplicateAnswer::Pending)),
-            (Qos::ExactlyOnce, PENDING_2) => Ok(PublishAdmission::Duplicate(DuplicateAnswer::Pending)),
-            (Qos::ExactlyOnce, AWAIT_RELEASE) => Ok(PublishAdmission::Duplicate(DuplicateAnswer::Pubrec)),
+            (Qos::AtLeastOnce, PENDING_1) if dup => Ok(PublishAdmission::Duplicate(DuplicateAck::Pending)),
+            (Qos::ExactlyOnce, PENDING_2) => Ok(PublishAdmission::Duplicate(DuplicateAck::Pending)),
+            (Qos::ExactlyOnce, AWAIT_RELEASE) => Ok(PublishAdmission::Duplicate(DuplicateAck::Pubrec)),
             // Delay a PUBLISH that reuses an identifier before MQTT 5.0, instead of rejecting it: small clients
             // use one identifier for all messages.
             (Qos::AtLeastOnce, PENDING_1) | (_, RELEASED) if !window.version.is_v5() => {
@@ -112,7 +112,7 @@ impl InboundIds {
     ) -> Result<PublishAdmission, Violation> {
         let full = self.in_flight >= window.in_flight_max;
         match window.version.is_v5() {
-            _ if state & BESIDE != 0 && dup => Ok(PublishAdmission::Duplicate(DuplicateAnswer::Pending)),
+            _ if state & BESIDE != 0 && dup => Ok(PublishAdmission::Duplicate(DuplicateAck::Pending)),
             true if state & BESIDE != 0 => Err(Violation::PacketIdInUse(id)),
             true if full => self.judge_excess(),
             false if full || state & BESIDE != 0 => Ok(PublishAdmission::Wait),
@@ -256,10 +256,10 @@ impl Connection {
     #[inline]
     pub(super) fn receive_publish<'a>(
         &mut self,
-        frame: &Frame,
+        frame: &FixedHeader,
         body: &'a [u8],
         now: u64,
-    ) -> Result<Received<'a>, Violation> {
+    ) -> Result<ReceiveOutcome<'a>, Violation> {
         let publish = decode_publish(self.version, frame.first_byte, body, &self.limits.decode)?;
         let Publish { dup, qos, retain, topic, packet_id, properties, payload } = publish;
         if properties.contains(PropertyId::SubscriptionIdentifier) {
@@ -271,18 +271,18 @@ impl Connection {
         };
         if admission == PublishAdmission::Wait {
             self.blocked = true;
-            return Ok(Received::Blocked);
+            return Ok(ReceiveOutcome::Blocked);
         }
         let topic = match properties.is_empty() {
             true => TopicRef::Name(topic),
             false => self.apply_alias(topic, &properties)?,
         };
         let consumed = frame.total_len();
-        self.note_packet(now);
+        self.record_packet(now);
         match (admission, packet_id) {
-            (PublishAdmission::Duplicate(answer), Some(packet_id)) => {
+            (PublishAdmission::Duplicate(ack), Some(packet_id)) => {
                 self.count_repetition(packet_id)?;
-                return Ok(Received::Event { consumed, event: Event::Duplicate { packet_id, answer } });
+                return Ok(ReceiveOutcome::Event { consumed, event: Event::Duplicate { packet_id, ack } });
             }
             (PublishAdmission::Beside, Some(packet_id)) => self.inbound.insert_beside(packet_id),
             (_, Some(packet_id)) => self.inbound.insert(packet_id, qos),
@@ -290,12 +290,12 @@ impl Connection {
         }
         let event =
             Event::Publish(InboundPublish { dup, qos, retain, topic, packet_id, properties, payload });
-        Ok(Received::Event { consumed, event })
+        Ok(ReceiveOutcome::Event { consumed, event })
     }
 
     #[inline]
     fn window(&self) -> Window {
-        let in_flight_max = self.limits.inflight_publishes_max.max(1);
+        let in_flight_max = self.limits.in_flight_publishes_max.max(1);
         Window {
             version: self.version,
             in_flight_max,

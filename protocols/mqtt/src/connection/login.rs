@@ -3,7 +3,7 @@
 use super::event::{Event, Violation};
 use super::outbound::SendError;
 use super::{Connection, Phase};
-use crate::codec::{Encode, Frame, check_header, decode_body, version_to_answer_in};
+use crate::codec::{Encode, FixedHeader, check_header, connack_version, decode_body};
 use crate::error::DecodeError;
 use crate::packet::{Auth, Connack, Connect, Packet};
 use crate::property::{Properties, Property, PropertyIter, PropertyList};
@@ -21,7 +21,7 @@ const CONNACK_PROPERTIES_MAX: usize = 16;
 
 /// How much CONNACK says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Detail {
+enum ConnackDetail {
     Full,
     /// Without what a client may go without: its absence promises nothing that the server does not keep.
     Terse,
@@ -85,10 +85,10 @@ impl Default for Acceptance<'_> {
 impl Connection {
     pub(super) fn connect_received<'a>(
         &mut self,
-        frame: &Frame,
+        frame: &FixedHeader,
         body: &'a [u8],
     ) -> Result<Event<'a>, Violation> {
-        if let Some(version) = version_to_answer_in(body) {
+        if let Some(version) = connack_version(body) {
             self.version = version;
             self.version_known = true;
         }
@@ -113,7 +113,7 @@ impl Connection {
             return true;
         }
         let acceptance = Acceptance::default();
-        let properties = self.announced(&acceptance, Detail::Terse);
+        let properties = self.announced(&acceptance, ConnackDetail::Terse);
         let session_present = false;
         let reason = ReasonCode::Success;
         let connack = Connack { session_present, reason, properties: properties.as_slice() };
@@ -163,8 +163,8 @@ impl Connection {
         if self.phase != Phase::Login {
             return Err(SendError::NotOpen);
         }
-        if self.write_acceptance(out, acceptance, Detail::Full).is_err() {
-            self.write_acceptance(out, acceptance, Detail::Terse)?;
+        if self.write_acceptance(out, acceptance, ConnackDetail::Full).is_err() {
+            self.write_acceptance(out, acceptance, ConnackDetail::Terse)?;
             self.limits.inbound_aliases_max = 0;
         }
         if self.version.is_v5()
@@ -183,7 +183,7 @@ impl Connection {
         &self,
         out: &mut Vec<u8>,
         acceptance: &Acceptance<'_>,
-        detail: Detail,
+        detail: ConnackDetail,
     ) -> Result<(), SendError> {
         let users = acceptance.user_properties;
         let users = PropertyIter(users.iter().map(|&pair| Property::UserProperty(pair)));
@@ -201,15 +201,15 @@ impl Connection {
     fn announced<'p>(
         &'p self,
         acceptance: &Acceptance<'p>,
-        detail: Detail,
+        detail: ConnackDetail,
     ) -> heapless::Vec<Property<'p>, CONNACK_PROPERTIES_MAX> {
         let limits = &self.limits;
-        let receive_maximum = NonZeroU16::new(limits.inflight_publishes_max.max(1));
+        let receive_maximum = NonZeroU16::new(limits.in_flight_publishes_max.max(1));
         let packet_bytes = NonZeroU32::new(limits.decode.packet_bytes_max.max(1));
         let largest = VARIABLE_BYTE_INTEGER_MAX + 5;
         let off = |available: bool, property| (!available).then_some(property);
         let max_qos = acceptance.maximum_qos;
-        let full = detail == Detail::Full;
+        let full = detail == ConnackDetail::Full;
         let response = if full && self.response_information { acceptance.response_information } else { None };
         let aliases = full && limits.inbound_aliases_max > 0;
         [
@@ -237,15 +237,15 @@ impl Connection {
     /// Writes CONNACK with an error and ends the connection. `details` may hold a reason string, a server
     /// reference and user properties; they are dropped if they do not fit. Before MQTT 5.0 the nearest return
     /// code is sent.
-    pub fn refuse(&mut self, out: &mut Vec<u8>, reason: ReasonCode, details: impl PropertyList) {
+    pub fn reject_login(&mut self, out: &mut Vec<u8>, reason: ReasonCode, details: impl PropertyList) {
         if self.phase == Phase::Login {
-            self.write_refusal(out, reason, details);
+            self.write_rejection(out, reason, details);
         }
         self.phase = Phase::Closed;
     }
 
     /// CONNACK with an error, if it has room at the client.
-    pub(super) fn write_refusal(
+    pub(super) fn write_rejection(
         &mut self,
         out: &mut Vec<u8>,
         reason: ReasonCode,
@@ -316,7 +316,7 @@ impl Connection {
             Phase::Open => self.write_disconnect(out, reason, text),
             Phase::AwaitConnect | Phase::Login if !self.version_known => {}
             Phase::AwaitConnect | Phase::Login if self.version.is_v5() || has_return_code => {
-                self.write_refusal(out, reason, text);
+                self.write_rejection(out, reason, text);
             }
             Phase::AwaitConnect | Phase::Login | Phase::Closed => {}
         }

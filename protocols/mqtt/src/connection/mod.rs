@@ -28,15 +28,15 @@ mod inbound;
 mod login;
 mod outbound;
 
-pub use event::{DuplicateAnswer, Event, InboundPublish, Received, TopicRef, Violation};
+pub use event::{DuplicateAck, Event, InboundPublish, ReceiveOutcome, TopicRef, Violation};
 pub use login::Acceptance;
 pub use outbound::SendError;
 
-use crate::codec::{Frame, check_header, decode_bare_ack, decode_body, peek};
+use crate::codec::{FixedHeader, check_header, decode_bare_ack, decode_body, peek};
 use crate::limits::{ConnectionLimits, DecodeLimits};
 use crate::packet::{Ack, Disconnect, Packet};
 use crate::property::Properties;
-use crate::summary::Summary;
+use crate::summary::PacketSummary;
 use crate::types::{PacketType, Version};
 use alias::{InboundAliases, OutboundAliases};
 use alloc::boxed::Box;
@@ -129,20 +129,20 @@ impl Connection {
     /// A [`Violation`] ends the connection: hand it to [`Connection::reject`] and close. Size limits and the
     /// order of packets are checked as soon as the fixed header is there.
     #[inline]
-    pub fn receive<'a>(&mut self, input: &'a [u8], now: u64) -> Result<Received<'a>, Violation> {
+    pub fn receive<'a>(&mut self, input: &'a [u8], now: u64) -> Result<ReceiveOutcome<'a>, Violation> {
         let Some(frame) = peek(input, self.packet_bytes_max(input))? else {
-            return Ok(Received::Incomplete { needed: input.len() + 1 });
+            return Ok(ReceiveOutcome::Incomplete { needed: input.len() + 1 });
         };
         if self.phase != Phase::Open && !self.admits(frame.packet_type)? {
             self.blocked = true;
-            return Ok(Received::Blocked);
+            return Ok(ReceiveOutcome::Blocked);
         }
         check_header(self.version, &frame)?;
         self.check_direction(frame.packet_type)?;
         let consumed = frame.total_len();
         let Some(body) = input.get(usize::from(frame.header_len)..consumed) else {
-            self.note_progress(input.len(), now);
-            return Ok(Received::Incomplete { needed: consumed });
+            self.record_progress(input.len(), now);
+            return Ok(ReceiveOutcome::Incomplete { needed: consumed });
         };
         // Return PUBLISH and rare packets straight from their arms: moving the large event enum costs more than
         // decoding a small message.
@@ -154,8 +154,8 @@ impl Connection {
             (PacketType::Pubcomp, Some(ack)) => Event::Pubcomp(ack),
             _ => return self.receive_other(&frame, body, now),
         };
-        self.note_packet(now);
-        Ok(Received::Event { consumed, event })
+        self.record_packet(now);
+        Ok(ReceiveOutcome::Event { consumed, event })
     }
 
     #[inline]
@@ -181,16 +181,16 @@ impl Connection {
         }
     }
 
-    /// As [`Summary::of`], for the packet that was received last. It has the topic that an alias stands for.
-    pub fn summary_of_received(&self, packet: &[u8]) -> Option<Summary> {
-        Summary::with_aliases(self.version, packet, &|alias| {
+    /// As [`PacketSummary::of`], for the packet that was received last. It has the topic that an alias stands for.
+    pub fn summary_of_received(&self, packet: &[u8]) -> Option<PacketSummary> {
+        PacketSummary::with_aliases(self.version, packet, &|alias| {
             self.extras.as_ref()?.inbound_aliases.topic(alias)
         })
     }
 
     /// As [`Connection::summary_of_received`], for a packet that this connection has written.
-    pub fn summary_of_sent(&self, packet: &[u8]) -> Option<Summary> {
-        Summary::with_aliases(self.version, packet, &|alias| {
+    pub fn summary_of_sent(&self, packet: &[u8]) -> Option<PacketSummary> {
+        PacketSummary::with_aliases(self.version, packet, &|alias| {
             self.extras.as_ref()?.outbound_aliases.topic(alias)
         })
     }
@@ -238,7 +238,7 @@ impl Connection {
     /// So many bytes are there of a packet that [`Connection::receive`] has called incomplete. If they have
     /// become more since the last call, the client is alive: on a slow link one packet may take longer than
     /// the keep alive. To be called before [`Connection::check_deadline`].
-    pub fn note_partial(&mut self, bytes: usize, now: u64) {
+    pub fn record_partial_packet(&mut self, bytes: usize, now: u64) {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         if self.phase == Phase::Open && bytes > self.partial_bytes {
             self.partial_bytes = bytes;
@@ -297,7 +297,7 @@ impl Connection {
     }
 
     /// The violation for a client whose Maximum Packet Size is too small for a packet that it must get.
-    pub fn too_small_a_client(&self) -> Violation {
+    pub fn packet_size_violation(&self) -> Violation {
         Violation::ClientPacketSize(self.client_packet_bytes_max)
     }
 
@@ -353,7 +353,7 @@ impl Connection {
     /// Lets the arrival of a large packet's parts count as a sign of life: on a slow link one packet may take
     /// longer than the keep alive.
     #[cold]
-    fn note_progress(&mut self, bytes: usize, now: u64) {
+    fn record_progress(&mut self, bytes: usize, now: u64) {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         if self.phase == Phase::Open && bytes >= self.partial_bytes.saturating_add(PROGRESS_BYTES_MIN) {
             self.partial_bytes = bytes;
@@ -363,7 +363,7 @@ impl Connection {
 
     /// A packet was taken: the client is alive and not blocked.
     #[inline]
-    fn note_packet(&mut self, now: u64) {
+    fn record_packet(&mut self, now: u64) {
         if self.phase == Phase::Open {
             self.since_ms = now;
         }
@@ -373,20 +373,20 @@ impl Connection {
 
     fn receive_other<'a>(
         &mut self,
-        frame: &Frame,
+        frame: &FixedHeader,
         body: &'a [u8],
         now: u64,
-    ) -> Result<Received<'a>, Violation> {
+    ) -> Result<ReceiveOutcome<'a>, Violation> {
         let event = match frame.packet_type {
             PacketType::Connect => self.connect_received(frame, body)?,
             _ => self.other_received(frame, body)?,
         };
-        self.note_packet(now);
-        Ok(Received::Event { consumed: frame.total_len(), event })
+        self.record_packet(now);
+        Ok(ReceiveOutcome::Event { consumed: frame.total_len(), event })
     }
 
     /// Handles a packet other than CONNECT and PUBLISH.
-    fn other_received<'a>(&mut self, frame: &Frame, body: &'a [u8]) -> Result<Event<'a>, Violation> {
+    fn other_received<'a>(&mut self, frame: &FixedHeader, body: &'a [u8]) -> Result<Event<'a>, Violation> {
         match decode_body(self.version, frame, body, &self.limits.decode)? {
             Packet::Puback(ack) => Ok(Event::Puback(ack)),
             Packet::Pubrec(ack) => Ok(Event::Pubrec(ack)),

@@ -1,6 +1,6 @@
 //! Packets to the client, appended to a buffer of the caller.
 
-use super::alias::Outbound;
+use super::alias::AliasChoice;
 use super::{Connection, Phase};
 use crate::codec::{Encode, PublishHeader, encode_publish_header, publish_len};
 use crate::error::EncodeError;
@@ -154,7 +154,7 @@ impl Connection {
     pub fn disconnect(&mut self, out: &mut Vec<u8>, reason: ReasonCode, details: impl PropertyList) {
         match self.phase {
             Phase::Open => self.write_disconnect(out, reason, details),
-            Phase::Login => self.write_refusal(out, reason, details),
+            Phase::Login => self.write_rejection(out, reason, details),
             Phase::AwaitConnect | Phase::Closed => {}
         }
         self.phase = Phase::Closed;
@@ -215,9 +215,9 @@ impl Connection {
         let aliases_max = self.outbound_aliases_max();
         let bytes_max = self.limits.outbound_alias_bytes_max;
         let sent = match self.extras().outbound_aliases.find(header.topic, aliases_max, bytes_max) {
-            Outbound::Plain => return self.write_publish(out, header, payload_len),
-            Outbound::Known(alias) => self.write_publish(out, &with_alias(header, "", alias), payload_len),
-            Outbound::Fresh(alias) => {
+            AliasChoice::Plain => return self.write_publish(out, header, payload_len),
+            AliasChoice::Known(alias) => self.write_publish(out, &with_alias(header, "", alias), payload_len),
+            AliasChoice::Fresh(alias) => {
                 let sent = self.write_publish(out, &with_alias(header, header.topic, alias), payload_len);
                 if sent.is_ok() {
                     self.extras().outbound_aliases.push(header.topic);

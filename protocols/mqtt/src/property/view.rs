@@ -108,8 +108,8 @@ impl<'a> Properties<'a> {
 
     /// The subscription identifiers, in order (MQTT 5.0, 3.3.2.3.8).
     pub fn subscription_identifiers(&self) -> impl Iterator<Item = SubscriptionId> + Clone + use<'a> {
-        let held = self.contains(PropertyId::SubscriptionIdentifier);
-        let iter = if held { self.iter() } else { Properties::EMPTY.iter() };
+        let is_present = self.contains(PropertyId::SubscriptionIdentifier);
+        let iter = if is_present { self.iter() } else { Properties::EMPTY.iter() };
         iter.filter_map(|property| match property {
             Property::SubscriptionIdentifier(id) => Some(id),
             _ => None,

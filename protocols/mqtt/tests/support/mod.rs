@@ -4,8 +4,8 @@
 use tidegate_mqtt::connection::Acceptance;
 use tidegate_mqtt::packet::{Connect, Packet, Publish, Subscribe, SubscribeFilter};
 use tidegate_mqtt::{
-    Connection, ConnectionLimits, DecodeLimits, Decoded, Encode, Event, PacketId, PropertyList, Qos,
-    Received, Version, Violation,
+    Connection, ConnectionLimits, DecodeLimits, DecodeOutcome, Encode, Event, PacketId, PropertyList, Qos,
+    ReceiveOutcome, Version, Violation,
 };
 
 /// A connection and the time that its driver passes.
@@ -33,14 +33,14 @@ impl Peer {
         peer
     }
 
-    pub fn receive<'a>(&mut self, bytes: &'a [u8]) -> Result<Received<'a>, Violation> {
+    pub fn receive<'a>(&mut self, bytes: &'a [u8]) -> Result<ReceiveOutcome<'a>, Violation> {
         self.connection.receive(bytes, self.now)
     }
 
     /// Receives one packet that becomes an event.
     pub fn event<'a>(&mut self, bytes: &'a [u8]) -> Event<'a> {
         match self.receive(bytes) {
-            Ok(Received::Event { consumed, event }) => {
+            Ok(ReceiveOutcome::Event { consumed, event }) => {
                 assert_eq!(consumed, bytes.len());
                 event
             }
@@ -137,7 +137,7 @@ pub fn decode_all(version: Version, mut bytes: &[u8]) -> Vec<Packet<'_>> {
     let mut packets = Vec::new();
     while !bytes.is_empty() {
         match tidegate_mqtt::decode_next(version, bytes, &DecodeLimits::PROTOCOL).unwrap() {
-            Decoded::Packet { packet, consumed } => {
+            DecodeOutcome::Packet { packet, consumed } => {
                 packets.push(packet);
                 bytes = &bytes[consumed..];
             }

@@ -1,10 +1,10 @@
 //! Bytes to frames.
 
-use super::Decoded;
+use super::DecodeOutcome;
 use crate::error::{DecodeError, LimitExceeded, Malformed};
 use crate::frame::{Frame, Headers};
 use crate::limits::{DecodeLimits, FILLER_BYTES_MAX};
-use crate::syntax::Syntax;
+use crate::syntax::HeaderSyntax;
 use crate::types::{Command, Version};
 use alloc::borrow::Cow;
 use core::ops::Range;
@@ -95,7 +95,7 @@ impl Decoder {
         version: Version,
         input: &'a [u8],
         limits: &DecodeLimits,
-    ) -> Result<Decoded<'a>, DecodeError> {
+    ) -> Result<DecodeOutcome<'a>, DecodeError> {
         if self.stage == Stage::Command || self.at > input.len() {
             *self = Decoder { version, start: gap_len(input), ..self.restarted() };
         }
@@ -105,14 +105,14 @@ impl Decoder {
             Some(extent) => {
                 let frame = self.frame(rest, extent.body)?;
                 *self = self.restarted();
-                Ok(Decoded::Frame { frame, consumed: start + extent.len })
+                Ok(DecodeOutcome::Frame { frame, consumed: start + extent.len })
             }
             None if start > 0 => {
                 // Report the line ends before an incomplete frame as consumed, so that the buffer can drop them.
                 *self = self.restarted();
-                Ok(Decoded::Gap { consumed: start })
+                Ok(DecodeOutcome::Gap { consumed: start })
             }
-            None => Ok(Decoded::Incomplete { needed: self.needed(rest.len()) }),
+            None => Ok(DecodeOutcome::Incomplete { needed: self.needed(rest.len()) }),
         }
     }
 
@@ -133,8 +133,8 @@ impl Decoder {
             return None;
         }
         let syntax = match self.command {
-            Some(command) => Syntax::for_reading(self.version, command),
-            None => Syntax::for_reading(self.version, Command::Send),
+            Some(command) => HeaderSyntax::for_reading(self.version, command),
+            None => HeaderSyntax::for_reading(self.version, Command::Send),
         };
         let mut rest = input.get(self.start + self.headers..)?;
         while let Some(end) = memchr2(b'\n', 0, rest) {
@@ -181,7 +181,7 @@ impl Decoder {
         Ok(Frame {
             version: self.version,
             command,
-            headers: Headers::new(lines, Syntax::for_reading(self.version, command)),
+            headers: Headers::new(lines, HeaderSyntax::for_reading(self.version, command)),
             body: rest.get(body).unwrap_or_default(),
         })
     }
@@ -276,8 +276,8 @@ impl Decoder {
             return Ok(());
         };
         let syntax = match command.is_plain() {
-            true => Syntax::Plain,
-            false => Syntax::for_reading(self.version, command),
+            true => HeaderSyntax::Plain,
+            false => HeaderSyntax::for_reading(self.version, command),
         };
         if let Err(fault) = syntax.check_line(line) {
             self.fault = Some(fault);
@@ -290,7 +290,7 @@ impl Decoder {
     /// Rejects a body that is too long before any of it has arrived. The first header of the name counts.
     fn take_content_length(
         &mut self,
-        syntax: Syntax,
+        syntax: HeaderSyntax,
         line: &[u8],
         limits: &DecodeLimits,
     ) -> Result<(), DecodeError> {
@@ -412,7 +412,7 @@ fn check_header_bytes(line: &[u8], total: usize, limits: &DecodeLimits) -> Resul
 fn named_version(command: Command, lines: &str) -> Result<Version, Malformed> {
     // Look for the version header with names trimmed, as STOMP 1.0 reads them. Otherwise a padded one would be
     // missed here, and found once the frame counts as 1.0.
-    let headers = Headers::new(lines, Syntax::V10);
+    let headers = Headers::new(lines, HeaderSyntax::V10);
     match command {
         Command::Connected => match headers.get("version") {
             None => Ok(Version::V10),

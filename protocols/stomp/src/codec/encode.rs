@@ -2,7 +2,7 @@
 
 use crate::error::EncodeError;
 use crate::frame::{Frame, Header};
-use crate::syntax::{Part, Syntax};
+use crate::syntax::{HeaderPart, HeaderSyntax};
 use crate::types::{Command, Version};
 use alloc::vec::Vec;
 use core::fmt::{self, Write};
@@ -20,7 +20,7 @@ pub struct FrameWriter<'o> {
     ended: bool,
     version: Version,
     command: Command,
-    syntax: Syntax,
+    syntax: HeaderSyntax,
     /// The first `content-length`.
     announced: Option<usize>,
 }
@@ -41,7 +41,7 @@ impl<'o> FrameWriter<'o> {
         let start = out.len();
         out.extend_from_slice(command.as_str().as_bytes());
         out.push(b'\n');
-        let syntax = Syntax::for_writing(version, command);
+        let syntax = HeaderSyntax::for_writing(version, command);
         Ok(FrameWriter { out, start, ended: false, version, command, syntax, announced: None })
     }
 
@@ -54,9 +54,9 @@ impl<'o> FrameWriter<'o> {
         if name.is_empty() {
             return Err(EncodeError::EmptyName);
         }
-        self.syntax.write(self.out, name, Part::Name)?;
+        self.syntax.write(self.out, name, HeaderPart::Name)?;
         self.out.push(b':');
-        self.syntax.write(self.out, value, Part::Value)?;
+        self.syntax.write(self.out, value, HeaderPart::Value)?;
         self.out.push(b'\n');
         if name == "content-length" && self.announced.is_none() {
             self.announced = value.parse().ok();
@@ -174,13 +174,13 @@ impl Drop for FrameWriter<'_> {
 /// Escapes what a formatter prints.
 struct Escaped<'o> {
     out: &'o mut Vec<u8>,
-    syntax: Syntax,
+    syntax: HeaderSyntax,
     error: Option<EncodeError>,
 }
 
 impl Write for Escaped<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        self.syntax.write(self.out, text, Part::Value).map_err(|error| {
+        self.syntax.write(self.out, text, HeaderPart::Value).map_err(|error| {
             self.error = Some(error);
             fmt::Error
         })

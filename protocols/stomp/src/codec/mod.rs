@@ -16,7 +16,7 @@ use crate::types::Version;
 
 /// What the start of an input holds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Decoded<'a> {
+pub enum DecodeOutcome<'a> {
     /// The frame is not complete.
     Incomplete {
         /// Bytes that the input must have to be worth another look: the size of the whole frame once its
@@ -46,7 +46,7 @@ pub fn decode_next<'a>(
     version: Version,
     input: &'a [u8],
     limits: &DecodeLimits,
-) -> Result<Decoded<'a>, DecodeError> {
+) -> Result<DecodeOutcome<'a>, DecodeError> {
     Decoder::new().decode(version, input, limits)
 }
 
@@ -60,7 +60,7 @@ pub fn decode<'a>(
     input: &'a [u8],
     limits: &DecodeLimits,
 ) -> Result<Frame<'a>, DecodeError> {
-    let Decoded::Frame { frame, consumed } = decode_next(version, input, limits)? else {
+    let DecodeOutcome::Frame { frame, consumed } = decode_next(version, input, limits)? else {
         return Err(Malformed::Truncated.into());
     };
     match decode::gap_len(&input[consumed..]) == input.len() - consumed {

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 
 /// What ERROR tells the client. It must not name what only the server should know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Failure<'a> {
+pub struct ErrorText<'a> {
     /// The `message` header, short.
     pub message: &'a str,
     /// The body, plain text; the message again if it is empty.
@@ -29,12 +29,12 @@ impl Connection {
         if matches!(self.phase, Phase::Closing | Phase::Closed) {
             return;
         }
-        let receipt = self.books.faulty_receipt.take();
+        let receipt = self.tables.faulty_receipt.take();
         let message = violation.to_string();
         let unsupported = *violation == Violation::UnsupportedVersion;
         let detail = if unsupported { "Supported protocol versions are 1.0, 1.1 and 1.2" } else { "" };
         let versions = unsupported.then_some(VERSIONS);
-        let failure = Failure { message: &message, detail };
+        let failure = ErrorText { message: &message, detail };
         self.close_with(out, &failure, receipt.as_deref(), versions, now);
     }
 
@@ -42,30 +42,36 @@ impl Connection {
     /// disconnects the client. `receipt` is that of the frame at fault; it goes into ERROR, and receipts of later
     /// frames are never written. Those of earlier frames are written first if they are not long in coming; see
     /// [`Connection::is_closed`]. Does nothing if ERROR was written or waits already.
-    pub fn fail(&mut self, out: &mut Vec<u8>, receipt: Option<ReceiptTag>, failure: &Failure<'_>, now: u64) {
-        if self.phase == Phase::Closed || self.books.last_words.is_some() {
+    pub fn fail(
+        &mut self,
+        out: &mut Vec<u8>,
+        receipt: Option<ReceiptTag>,
+        failure: &ErrorText<'_>,
+        now: u64,
+    ) {
+        if self.phase == Phase::Closed || self.tables.pending_error.is_some() {
             return;
         }
-        let receipt = receipt.and_then(|tag| self.books.receipts.cut(tag));
+        let receipt = receipt.and_then(|tag| self.tables.receipts.cut(tag));
         self.close_with(out, failure, receipt.as_deref(), None, now);
     }
 
     fn close_with(
         &mut self,
         out: &mut Vec<u8>,
-        failure: &Failure<'_>,
+        failure: &ErrorText<'_>,
         receipt: Option<&str>,
         versions: Option<&str>,
         now: u64,
     ) {
-        debug_assert!(self.books.last_words.is_none(), "a connection gets one ERROR at most");
+        debug_assert!(self.tables.pending_error.is_none(), "a connection gets one ERROR at most");
         let mut error = Vec::new();
         if self.write_error(&mut error, failure, receipt, versions).is_err() {
             // Fall back to a generic ERROR: only the caller's texts can fail to encode, not the receipt.
-            let plain = Failure { message: UNSPECIFIED, detail: UNSPECIFIED };
+            let plain = ErrorText { message: UNSPECIFIED, detail: UNSPECIFIED };
             let _ = self.write_error(&mut error, &plain, receipt, versions);
         }
-        self.books.last_words = Some(error.into_boxed_slice());
+        self.tables.pending_error = Some(error.into_boxed_slice());
         self.phase = Phase::Closing;
         self.since_ms = now;
         self.flush_receipts(out);
@@ -74,7 +80,7 @@ impl Connection {
     fn write_error(
         &self,
         out: &mut Vec<u8>,
-        failure: &Failure<'_>,
+        failure: &ErrorText<'_>,
         receipt: Option<&str>,
         versions: Option<&str>,
     ) -> Result<(), EncodeError> {
@@ -92,7 +98,7 @@ impl Connection {
     /// Records that the frame with this receipt is processed, and writes the receipts that can leave: its own
     /// as soon as those before it have left. Returns whether the receipt was due.
     pub fn receipt(&mut self, out: &mut Vec<u8>, tag: ReceiptTag) -> bool {
-        let due = self.books.receipts.complete(tag);
+        let due = self.tables.receipts.complete(tag);
         if due {
             self.flush_receipts(out);
         }
@@ -101,19 +107,19 @@ impl Connection {
 
     /// Receipts that are due and not written.
     pub fn receipts_pending(&self) -> usize {
-        self.books.receipts.len()
+        self.tables.receipts.len()
     }
 
     /// Memory of these receipts in bytes, for a bound over many connections; 0 if none is due.
     pub fn receipts_memory(&self) -> usize {
-        self.books.receipts.memory()
+        self.tables.receipts.memory()
     }
 
     fn flush_receipts(&mut self, out: &mut Vec<u8>) {
-        while let Some(id) = self.books.receipts.pop_done() {
+        while let Some(id) = self.tables.receipts.pop_done() {
             self.write_receipt(out, &id);
         }
-        if self.phase == Phase::Closing && self.books.receipts.is_empty() {
+        if self.phase == Phase::Closing && self.tables.receipts.is_empty() {
             self.close(out);
         }
     }
@@ -130,13 +136,13 @@ impl Connection {
 
     /// Nothing more is read. The connection ends when the last receipt is written.
     pub(super) fn end_reading(&mut self) {
-        self.phase = if self.books.receipts.is_empty() { Phase::Closed } else { Phase::Closing };
+        self.phase = if self.tables.receipts.is_empty() { Phase::Closed } else { Phase::Closing };
     }
 
     /// Writes ERROR, if there is one, without waiting for receipts any longer.
     pub(super) fn close(&mut self, out: &mut Vec<u8>) {
-        self.books.receipts.clear();
-        if let Some(error) = self.books.last_words.take() {
+        self.tables.receipts.clear();
+        if let Some(error) = self.tables.pending_error.take() {
             out.extend_from_slice(&error);
             self.end_frame(out);
         }
@@ -145,6 +151,6 @@ impl Connection {
 
     /// Keeps the receipt that a faulty frame asks for, until [`Connection::reject`].
     pub(super) fn keep_faulty_receipt(&mut self, id: Option<impl Into<Box<str>>>) {
-        self.books.faulty_receipt = id.map(Into::into);
+        self.tables.faulty_receipt = id.map(Into::into);
     }
 }

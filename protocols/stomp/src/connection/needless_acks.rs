@@ -49,14 +49,14 @@ impl Connection {
     /// The ACK or NACK that the last [`Event::HeartBeat`] stands for, if it stands for one.
     pub fn take_ignored_ack(&mut self) -> Option<IgnoredAck> {
         // Read before writing: a write allocates the tables, which an idle connection's heart-beat must not.
-        let ignored = self.books.ignored_ack?;
-        self.books.ignored_ack = None;
+        let ignored = self.tables.ignored_ack?;
+        self.tables.ignored_ack = None;
         Some(ignored)
     }
 
     /// Ignores an ACK or NACK that has failed with `violation`, if it is needless or stale.
     #[cold]
-    pub(super) fn excuse_ack<'a>(
+    pub(super) fn ignore_ack_if_allowed<'a>(
         &mut self,
         frame: &Frame<'a>,
         violation: Violation,
@@ -68,8 +68,8 @@ impl Connection {
             return Err(violation);
         }
 
-        let receipt = self.note_receipt(frame);
-        self.books.ignored_ack = Some(IgnoredAck { receipt, is_stale });
+        let receipt = self.record_receipt(frame);
+        self.tables.ignored_ack = Some(IgnoredAck { receipt, is_stale });
         Ok(Event::HeartBeat)
     }
 
@@ -81,6 +81,6 @@ impl Connection {
     fn names_unsettled(&self, frame: &Frame<'_>) -> bool {
         let names = NAMING_HEADERS.into_iter().filter_map(|header| frame.headers.get(header));
         let mut messages = names.filter_map(|name| self.own_message(&name));
-        messages.any(|message| self.books.subscriptions.is_unsettled(message.key))
+        messages.any(|message| self.tables.subscriptions.is_unsettled(message.key))
     }
 }

@@ -1,6 +1,6 @@
 //! Open transactions of one connection.
 
-use super::event::{ConnectionLimit, TransactionTag, Violation};
+use super::event::{ExceededLimit, TransactionTag, Violation};
 use super::subscriptions::DeliveryKey;
 use crate::limits::ConnectionLimits;
 use alloc::boxed::Box;
@@ -16,7 +16,7 @@ pub(super) struct Transaction {
     /// SEND, ACK and NACK frames so far.
     actions: u32,
     /// Deliveries whose acknowledgement is part of it.
-    pub(super) held: Vec<DeliveryKey>,
+    pub(super) pending_acks: Vec<DeliveryKey>,
 }
 
 /// All open transactions; few, so that they are searched one by one.
@@ -54,12 +54,12 @@ impl Transactions {
         }
         let max = limits.transactions_max;
         if self.open.len() >= usize::from(max) {
-            return Err(ConnectionLimit::Transactions { max }.into());
+            return Err(ExceededLimit::Transactions { max }.into());
         }
         self.last_tag += 1;
         let tag = TransactionTag(self.last_tag);
         self.bytes += name.len();
-        self.open.push(Transaction { tag, name: name.into(), has_xid, actions: 0, held: Vec::new() });
+        self.open.push(Transaction { tag, name: name.into(), has_xid, actions: 0, pending_acks: Vec::new() });
         Ok(tag)
     }
 
@@ -73,7 +73,7 @@ impl Transactions {
         let found = self.open.iter_mut().find(|open| *open.name == *name);
         let transaction = found.ok_or(Violation::TransactionUnknown)?;
         if transaction.actions >= max {
-            return Err(ConnectionLimit::Actions { max }.into());
+            return Err(ExceededLimit::Actions { max }.into());
         }
         transaction.actions += 1;
         Ok(transaction)

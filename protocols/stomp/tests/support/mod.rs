@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 use tidegate_stomp::connection::{
-    Acceptance, Delivery, Failure, ReceiptTag, Send, SubscriptionTag, TransactionEnd, TransactionTag,
+    Acceptance, Delivery, ErrorText, ReceiptTag, Send, SubscriptionTag, TransactionEnd, TransactionTag,
 };
 use tidegate_stomp::{
-    Command, Connection, ConnectionLimits, ConnectionOptions, DecodeLimits, Decoded, Event, Received,
-    Version, Violation,
+    Command, Connection, ConnectionLimits, ConnectionOptions, DecodeLimits, DecodeOutcome, Event,
+    ReceiveOutcome, Version, Violation,
 };
 
 /// CONNECT of each version.
@@ -121,16 +121,16 @@ impl Peer {
         let mut rest = &input[..];
         loop {
             match self.connection.receive(rest, self.now) {
-                Ok(Received::Event { consumed, event }) => {
+                Ok(ReceiveOutcome::Event { consumed, event }) => {
                     self.handle(event);
                     rest = &rest[consumed..];
                 }
-                Ok(Received::Incomplete { needed }) => {
+                Ok(ReceiveOutcome::Incomplete { needed }) => {
                     assert!(needed > rest.len());
                     break;
                 }
-                Ok(Received::Blocked) => break,
-                Ok(Received::Over) => {
+                Ok(ReceiveOutcome::Blocked) => break,
+                Ok(ReceiveOutcome::Over) => {
                     rest = &[];
                     break;
                 }
@@ -147,7 +147,7 @@ impl Peer {
         match event {
             Event::Connect(connect) => {
                 if connect.passcode.as_deref().is_some_and(|passcode| passcode == "wrong") {
-                    let failure = Failure { message: "not authorized", detail: "" };
+                    let failure = ErrorText { message: "not authorized", detail: "" };
                     self.connection.fail(&mut self.out, None, &failure, self.now);
                     return;
                 }
@@ -285,13 +285,13 @@ pub fn written(version: Version, mut bytes: &[u8]) -> Vec<Written> {
     let mut frames = vec![];
     while !bytes.is_empty() {
         match tidegate_stomp::decode_next(version, bytes, &DecodeLimits::UNBOUNDED).unwrap() {
-            Decoded::Frame { frame, consumed } => {
+            DecodeOutcome::Frame { frame, consumed } => {
                 let headers = frame.headers.iter();
                 let headers = headers.map(|it| (it.name.into_owned(), it.value.into_owned())).collect();
                 frames.push(Written { command: frame.command, headers, body: frame.body.to_vec() });
                 bytes = &bytes[consumed..];
             }
-            Decoded::Gap { consumed } => bytes = &bytes[consumed..],
+            DecodeOutcome::Gap { consumed } => bytes = &bytes[consumed..],
             other => panic!("{other:?}"),
         }
     }

@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use super::compare::QUEUES;
-use super::{LateDeny, Search, Shadowed, restates_default};
-use crate::pattern::{Names, covers, fill_in, with_any_names};
-use crate::rights::{Reason, Rights};
+use super::{LateDeny, Search, ShadowedRule, restates_default};
+use crate::pattern::{ClientNames, covers, fill_in, with_any_names};
+use crate::rights::{DecisionReason, Rights};
 use crate::rules::{Actions, Rule, RuleSet};
 
 impl Search<'_> {
     /// The rule `at`, if it is such a `deny`. `set` is the one that is searched.
-    pub(super) fn subscription(&self, set: &Arc<RuleSet>, at: u32) -> Option<Shadowed> {
+    pub(super) fn subscription(&self, set: &Arc<RuleSet>, at: u32) -> Option<ShadowedRule> {
         let deny = set.rule(at);
         if deny.allow || deny.actions != Actions::SUBSCRIBE || deny.file.is_some() || restates_default(deny) {
             return None;
@@ -27,7 +27,7 @@ impl Search<'_> {
         };
         let has_witness = |allow: &Rule| {
             let is_granted =
-                |names: Names<'_>| self.witnesses.spend(at as usize) && grants(set, allow, deny, names);
+                |names: ClientNames<'_>| self.witnesses.spend(at as usize) && grants(set, allow, deny, names);
             set.overlaps(allow, deny, &deny.topic) && self.witnesses.any_client([allow, deny], is_granted)
         };
 
@@ -52,7 +52,7 @@ impl Search<'_> {
         let overruled =
             set.rules[..at as usize].iter().filter(may_stay_above).map(|allow| allow.line).collect();
         let deny = LateDeny { is_without_effect: true, is_movable: true, overruled, ..LateDeny::default() };
-        Some(Shadowed { at, by_line: by.line, deny: Some(deny) })
+        Some(ShadowedRule { at, by_line: by.line, deny: Some(deny) })
     }
 }
 
@@ -70,10 +70,10 @@ impl RuleSet {
 }
 
 /// Whether it is `allow` that grants the filter of `deny` to a client with these names.
-fn grants(set: &Arc<RuleSet>, allow: &Rule, deny: &Rule, names: Names<'_>) -> bool {
+fn grants(set: &Arc<RuleSet>, allow: &Rule, deny: &Rule, names: ClientNames<'_>) -> bool {
     let Ok(filter) = fill_in(&deny.topic, &names) else { return false };
     let listener = allow.conditions.listener.as_deref().or(deny.conditions.listener.as_deref());
     let decision =
         Rights::at_listener(set, names.user, names.client, None, listener).subscribe(&filter, false);
-    matches!(decision.reason, Reason::Rule(place) if std::ptr::eq(set.rule(place.at()), allow))
+    matches!(decision.reason, DecisionReason::Rule(place) if std::ptr::eq(set.rule(place.at()), allow))
 }

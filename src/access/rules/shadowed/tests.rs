@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tidegate_model::Random;
 
 use super::*;
-use crate::{Decision, Reason, Rights};
+use crate::{AclDecision, DecisionReason, Rights};
 
 const SEEDS: u64 = 1500;
 const DEVICES: &str = "allow all %u/# user *";
@@ -118,7 +118,7 @@ fn an_allow_for_the_very_clients_of_a_late_deny_is_named_wherever_it_stands() {
             let set = RuleSet::parse("acl", &text, false).unwrap();
             let found = set.shadowed(false).next().expect(allow);
             // The deny is told to move above its first cause, which revokes that rule anyway.
-            let named = (found.by_line != line).then(|| OwnRight { line, text: allow.into() });
+            let named = (found.by_line != line).then(|| OwnAllowRule { line, text: allow.into() });
             assert_eq!(found.deny.unwrap().own_rights, Vec::from_iter(named), "{text}");
         }
     }
@@ -213,7 +213,7 @@ impl Drawn {
         numbered.into_iter().map(|(_, line)| line).collect()
     }
 
-    fn found(&self) -> Vec<Shadowed> {
+    fn found(&self) -> Vec<ShadowedRule> {
         self.parse(&self.lines()).shadowed(self.token.is_some()).collect()
     }
 
@@ -225,8 +225,8 @@ impl Drawn {
         ];
         let set = Arc::new(self.parse(lines));
         let plain = |is_allowed| Answer { is_allowed, allowed_by: None };
-        let with_line = |Decision { allowed, reason }| match reason {
-            Reason::Rule(rule) if allowed && !rule.in_token => {
+        let with_line = |AclDecision { allowed, reason }| match reason {
+            DecisionReason::Rule(rule) if allowed && !rule.in_token => {
                 Answer { is_allowed: true, allowed_by: Some(lines[rule.at() as usize]) }
             }
             _ => plain(allowed),
@@ -263,7 +263,7 @@ fn deleting_a_rule_without_effect_changes_no_decision() {
         let decisions =
             |lines: &[&str]| acl.answers(lines).iter().map(|it| it.is_allowed).collect::<Vec<_>>();
         let is_without_effect =
-            |found: &Shadowed| found.deny.as_ref().is_none_or(|deny| deny.is_without_effect);
+            |found: &ShadowedRule| found.deny.as_ref().is_none_or(|deny| deny.is_without_effect);
 
         for found in acl.found().into_iter().filter(is_without_effect) {
             let is_same = decisions(&acl.without(found.at)) == decisions(&acl.lines());

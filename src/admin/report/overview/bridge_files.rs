@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::config::rules::remote_filter;
-use tidegate_model::link::FLEET_PREFIX;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::bridge::FLEET_PREFIX;
+use tidegate_model::rejections::text::plain;
 
 /// The longest path that a remedy shows in full.
 const PATH_BYTES_MAX: usize = 256;

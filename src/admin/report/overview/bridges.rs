@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use tidegate_model::status::{
-    BridgeStatus, DataUsage, LinkSnapshot, PackStatus, Status, Terms, UpstreamsStatus,
+    BridgeStatus, DataUsage, LedgerCounts, LinkSnapshot, PackStatus, Status, UpstreamsStatus,
 };
 
-use super::{Overview, Watch};
+use super::{Overview, OverviewSampler};
 use crate::report::usage;
 
 /// A bridge in the overview.
@@ -15,7 +15,7 @@ pub struct BridgeView {
     /// The bridge's name in the configuration.
     pub name: String,
     /// What became of the bridge's messages since the gateway started.
-    pub ledger: Terms,
+    pub ledger: LedgerCounts,
     /// Queued messages that wait for an unmetered uplink, because of `budget.hold_low`.
     pub held: u64,
     /// Age of the oldest message that is to be sent, not counting those in `held`.
@@ -37,8 +37,8 @@ pub struct BridgeView {
 }
 
 impl BridgeView {
-    pub(crate) fn new(bridge: &BridgeStatus, status: &Status, watch: &Watch) -> Self {
-        let change = watch.trends.of(bridge).and_then(|trend| trend.change());
+    pub(crate) fn new(bridge: &BridgeStatus, status: &Status, sampler: &OverviewSampler) -> Self {
+        let change = sampler.trends.of(bridge).and_then(|trend| trend.change());
         Self {
             name: bridge.name.clone(),
             ledger: bridge.ledger.clone(),

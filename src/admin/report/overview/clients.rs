@@ -1,7 +1,7 @@
 //! The clients in the overview. A bridge is none.
 
 use serde::{Deserialize, Serialize};
-use tidegate_model::status::{ByCause, Status};
+use tidegate_model::status::{CountsByCause, Status};
 
 use super::ClientCounts;
 
@@ -48,7 +48,7 @@ pub struct ClientsView {
 impl ClientsView {
     pub(super) fn new(counts: ClientCounts, status: &Status) -> Self {
         let traffic = &status.traffic;
-        let count = |counters: &ByCause, cause: &str| counters.get(cause).copied().unwrap_or(0);
+        let count = |counters: &CountsByCause, cause: &str| counters.get(cause).copied().unwrap_or(0);
         let dropped = |cause: &str| count(&traffic.dropped, cause);
         Self {
             connected: counts.connected,

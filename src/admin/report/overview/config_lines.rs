@@ -3,12 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
-use tidegate_model::limits::{BridgeQueue, BridgeQueueTable, LimitKey, LimitSource, ResolvedLimits};
-use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::refusals::text::grouped;
+use tidegate_model::bridge::BRIDGE_PREFIX;
+use tidegate_model::limits::{BridgeQueueLimits, BridgeQueueName, LimitKey, LimitSource, ResolvedLimits};
+use tidegate_model::rejections::text::grouped;
 use tidegate_model::status::{QueueKind, QueueStatus, Status, dropped_when_full};
 use tidegate_model::{BrokerConfig, Overflow, Priority};
-use tidegate_store::EmptyStore;
+use tidegate_store::EmptyStoreSize;
 
 use crate::report::table::bytes;
 
@@ -37,7 +37,8 @@ impl ConfigLines {
     /// messages may use in all. `None` also if it is `store.disk_max` that keeps the space so small.
     pub fn reserve_advice(&self, space_bytes: u64) -> Option<String> {
         let limits = &self.limits;
-        let empty = EmptyStore { wal_bytes: limits.wal_bytes, queue_bytes_max: limits.store_queue_bytes_max };
+        let empty =
+            EmptyStoreSize { wal_bytes: limits.wal_bytes, queue_bytes_max: limits.store_queue_bytes_max };
         // Detect a store limited by `disk_max`: it gives messages far more than half of the space beyond its
         // fixed part.
         let is_at_max = |max: u64| max.saturating_sub(empty.fixed_bytes()) / 2 <= space_bytes;
@@ -100,8 +101,9 @@ impl ConfigLines {
     /// The bridge's queue that has dropped most. The status lists only the largest queues, so failing that it
     /// is one that can drop.
     fn dropping_queue(&self, bridge: &str, status: &Status) -> Option<String> {
-        let is_own =
-            |queue: &&QueueStatus| BridgeQueue::parse(&queue.name).is_some_and(|it| it.bridge() == bridge);
+        let is_own = |queue: &&QueueStatus| {
+            BridgeQueueName::parse(&queue.name).is_some_and(|it| it.bridge() == bridge)
+        };
         let dropped = |queue: &&QueueStatus| dropped_when_full(&queue.dropped);
         let worst =
             status.queues.iter().filter(is_own).filter(|queue| dropped(queue) > 0).max_by_key(dropped);
@@ -109,7 +111,7 @@ impl ConfigLines {
             return Some(worst.name.clone());
         }
 
-        let links = status.links_of(bridge).map(|link| format!("{LINK_PREFIX}{}", link.name));
+        let links = status.links_of(bridge).map(|link| format!("{BRIDGE_PREFIX}{}", link.name));
         let priorities = [Priority::Normal, Priority::Low, Priority::High];
         let queues = links.flat_map(|link| priorities.map(|priority| priority.queue_of(&link)));
         let limited = queues.filter(|queue| self.queue_limit(QueueKind::Bridge, queue).is_some());
@@ -149,7 +151,7 @@ pub(super) fn oversize_remedy(size: u32, line: &str) -> String {
     format!("The last one had {size} bytes. Send smaller messages, or raise {line} and restart the gateway.")
 }
 
-fn selectors(table: &BridgeQueueTable) -> String {
+fn selectors(table: &BridgeQueueLimits) -> String {
     match (&table.bridge, table.priority.map(Priority::word)) {
         (Some(bridge), Some(priority)) => format!("with bridge = \"{bridge}\" and priority = \"{priority}\""),
         (Some(bridge), None) => format!("with bridge = \"{bridge}\""),

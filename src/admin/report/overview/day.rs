@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_model::varint::{put_varint, take_varint};
 
-use super::History;
+use super::ChartHistory;
 
 /// The minutes that are kept: one day.
 const MINUTES_MAX: u64 = 1440;
@@ -26,7 +26,7 @@ const MINUTE_MILLIS: u64 = 60_000;
 
 /// What happened in a stretch of time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sample {
+pub(crate) struct IntervalSample {
     /// The time for which the gateway ran.
     pub millis: u32,
     /// The time for which a bridge was offline.
@@ -41,14 +41,14 @@ pub(crate) struct Sample {
 
 /// The samples of the last 24 hours.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Day {
+pub(crate) struct DayHistory {
     /// The samples, keyed by minutes since 1970.
-    minutes: BTreeMap<u64, Sample>,
+    minutes: BTreeMap<u64, IntervalSample>,
     /// Hours whose rows are out of date.
     changed: BTreeSet<u64>,
 }
 
-impl Sample {
+impl IntervalSample {
     fn add(&mut self, other: Self) {
         self.millis = self.millis.saturating_add(other.millis);
         self.offline_millis = self.offline_millis.saturating_add(other.offline_millis);
@@ -82,7 +82,7 @@ impl Sample {
     }
 }
 
-impl Day {
+impl DayHistory {
     /// Restores a row of the store, if it is one of the day's.
     pub(crate) fn restore(&mut self, key: &[u8], value: &[u8]) {
         if !key.starts_with(KEY) {
@@ -97,14 +97,14 @@ impl Day {
             let offline_millis = next()?;
             Some((
                 minute,
-                Sample { millis, offline_millis, waiting: next()?, received: next()?, sent: next()? },
+                IntervalSample { millis, offline_millis, waiting: next()?, received: next()?, sent: next()? },
             ))
         });
         self.minutes.extend(minutes.take(60));
     }
 
     /// Adds the stretch of time that ends `now`.
-    pub(crate) fn note(&mut self, now: u64, mut sample: Sample) {
+    pub(crate) fn record(&mut self, now: u64, mut sample: IntervalSample) {
         let last = minute_of(now);
         let kept = last.saturating_sub(MINUTES_MAX - 1)..=last;
         let mut end = now;
@@ -138,7 +138,7 @@ impl Day {
     }
 
     /// The rows that have changed since the last call.
-    pub(crate) fn take_rows(&mut self) -> Vec<super::Row> {
+    pub(crate) fn take_rows(&mut self) -> Vec<super::HistoryRow> {
         let row = |hour: u64| {
             let mut value = vec![VERSION];
             put_varint(&mut value, hour);
@@ -155,25 +155,25 @@ impl Day {
     }
 
     /// The minutes up to `now` in at most [`POINTS_MAX`] steps. The last step is still incomplete.
-    pub(crate) fn history(&self, now: u64) -> History {
+    pub(crate) fn history(&self, now: u64) -> ChartHistory {
         let end = minute_of(now) + 1;
         let first = self.minutes.keys().next().map_or(end, |first| *first.min(&end));
         let minutes = (end - first).min(MINUTES_MAX);
         let step = minutes.div_ceil(POINTS_MAX).max(1);
         let count = minutes.div_ceil(step);
         let begin = end.saturating_sub(count * step);
-        let mut steps = vec![Sample::default(); count as usize];
+        let mut steps = vec![IntervalSample::default(); count as usize];
         for (minute, sample) in self.minutes.range(begin..end) {
             steps[((minute - begin) / step) as usize].add(*sample);
         }
-        let known: Vec<u8> = steps.iter().map(|step| u8::from(*step != Sample::default())).collect();
+        let known: Vec<u8> = steps.iter().map(|step| u8::from(*step != IntervalSample::default())).collect();
         // Carry the backlog over steps without a record: those messages were still on the disk.
         for at in 1..steps.len() {
             if known[at] == 0 {
                 steps[at].waiting = steps[at - 1].waiting;
             }
         }
-        History {
+        ChartHistory {
             from: (begin + step) * MINUTE_MILLIS,
             step_s: step * 60,
             waiting: steps.iter().map(|step| step.waiting).collect(),
@@ -198,8 +198,8 @@ mod tests {
     /// On a full hour.
     const START: u64 = 1_798_102_800_000;
 
-    fn restarted(day: &mut Day) -> Day {
-        let mut next = Day::default();
+    fn restarted(day: &mut DayHistory) -> DayHistory {
+        let mut next = DayHistory::default();
         for (key, value) in &day.take_rows() {
             next.restore(key, value);
         }
@@ -208,12 +208,23 @@ mod tests {
 
     #[test]
     fn a_restart_keeps_each_minute_and_invents_nothing_for_the_time_without_the_gateway() {
-        let mut day = Day::default();
-        day.note(START + 90_000, Sample { millis: 90_000, received: 3, sent: 180, ..Sample::default() });
-        let outage = Sample { millis: 12_000, offline_millis: 12_000, waiting: 7, ..Sample::default() };
-        day.note(START + 102_000, outage);
+        let mut day = DayHistory::default();
+        day.record(
+            START + 90_000,
+            IntervalSample { millis: 90_000, received: 3, sent: 180, ..IntervalSample::default() },
+        );
+        let outage = IntervalSample {
+            millis: 12_000,
+            offline_millis: 12_000,
+            waiting: 7,
+            ..IntervalSample::default()
+        };
+        day.record(START + 102_000, outage);
         let mut day = restarted(&mut day);
-        day.note(START + 270_000, Sample { millis: 10_000, received: 50, ..Sample::default() });
+        day.record(
+            START + 270_000,
+            IntervalSample { millis: 10_000, received: 50, ..IntervalSample::default() },
+        );
         let history = day.history(START + 270_000);
         assert_eq!((history.from, history.step_s), (START + 60_000, 60));
         assert_eq!(history.in_per_s, [0.03, 0.02, 0.0, 0.0, 5.0]);
@@ -224,21 +235,30 @@ mod tests {
 
     #[test]
     fn a_day_is_bounded_and_rows_of_others_and_broken_ones_do_no_harm() {
-        let mut day = Day::default();
+        let mut day = DayHistory::default();
         day.restore(b"history/a", &[VERSION, 1, 1, 1, 1, 1, 1, 1]);
         day.restore(b"minutes/a", &[VERSION, 1, 1, 1]);
         assert!(day.minutes.is_empty());
         for days in 1..4 {
-            day.note(START + days * 86_400_000, Sample { millis: u32::MAX, ..Sample::default() });
+            day.record(
+                START + days * 86_400_000,
+                IntervalSample { millis: u32::MAX, ..IntervalSample::default() },
+            );
         }
         assert_eq!((day.minutes.len(), day.take_rows().len()), (1440, 24));
     }
 
     #[test]
     fn when_the_date_is_set_only_the_minutes_of_this_process_move() {
-        let mut day = Day::default();
-        day.note(START + 60_000, Sample { millis: 60_000, waiting: 1, ..Sample::default() });
-        day.note(START + 120_000, Sample { millis: 60_000, waiting: 2, ..Sample::default() });
+        let mut day = DayHistory::default();
+        day.record(
+            START + 60_000,
+            IntervalSample { millis: 60_000, waiting: 1, ..IntervalSample::default() },
+        );
+        day.record(
+            START + 120_000,
+            IntervalSample { millis: 60_000, waiting: 2, ..IntervalSample::default() },
+        );
         day.redate(START + 60_000, START + 180_000);
         assert_eq!(day.history(START + 240_000).known, [1, 0, 0, 1]);
     }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use tidegate_model::SharedSort;
 use tidegate_model::varint::{put_varint, take_varint};
 
-use super::History;
+use super::ChartHistory;
 
 /// The hours that are kept: thirty days.
 pub(crate) const HOURS_MAX: u32 = 720;
@@ -22,7 +22,7 @@ const ROW_MINUTES: u32 = 10;
 
 /// The sums of one hour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hour {
+pub(crate) struct HourSample {
     /// Hours since 1970.
     pub number: u32,
     /// Minutes that were sampled.
@@ -30,7 +30,7 @@ pub(crate) struct Hour {
     /// Sampled minutes in which a bridge was offline.
     pub offline: u32,
     /// Whether the gateway has bridges.
-    pub has_links: bool,
+    pub has_bridges: bool,
     /// The largest number of waiting messages.
     pub waiting: u32,
     /// Messages from clients.
@@ -41,17 +41,17 @@ pub(crate) struct Hour {
     pub dropped: u32,
 }
 
-impl Hour {
+impl HourSample {
     /// Encodes the hour as the key and the value of a row.
     pub(crate) fn row(self) -> (Box<[u8]>, Box<[u8]>) {
         let place = (self.number % HOURS_MAX) as u16;
         let mut value = vec![VERSION];
-        let links = u32::from(self.has_links);
+        let has_bridges = u32::from(self.has_bridges);
         let parts = [
             self.number,
             self.minutes,
             self.offline,
-            links,
+            has_bridges,
             self.waiting,
             self.received,
             self.sent,
@@ -72,7 +72,7 @@ impl Hour {
             number: next()?,
             minutes: next()?,
             offline: next()?,
-            has_links: next()? > 0,
+            has_bridges: next()? > 0,
             waiting: next()?,
             received: next()?,
             sent: next()?,
@@ -94,15 +94,15 @@ impl Hour {
 
 /// The known hours, the oldest first and without a gap. The last one is the current hour.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hours {
-    known: VecDeque<Hour>,
+pub(crate) struct HourlyHistory {
+    known: VecDeque<HourSample>,
     /// A complete hour that is not stored yet.
-    due: Option<Hour>,
+    due: Option<HourSample>,
 }
 
-impl Hours {
+impl HourlyHistory {
     /// Restores the hours that earlier processes have stored. `stored` may be in any order.
-    pub(crate) fn new(mut stored: Vec<Hour>, now: u64) -> Self {
+    pub(crate) fn new(mut stored: Vec<HourSample>, now: u64) -> Self {
         let this = number(now);
         stored.retain(|hour| hour.number <= this && this - hour.number < HOURS_MAX);
         stored.shared_sort_by_key(|hour| hour.number);
@@ -113,7 +113,7 @@ impl Hours {
         hours
     }
 
-    fn add(&mut self, hour: Hour) {
+    fn add(&mut self, hour: HourSample) {
         debug_assert!(
             self.known.back().is_none_or(|last| last.number <= hour.number),
             "hours are added in chronological order"
@@ -133,7 +133,7 @@ impl Hours {
     }
 
     /// Adds one or more minutes; `sample` has the sums of all of them.
-    pub(crate) fn note(&mut self, now: u64, sample: Hour) {
+    pub(crate) fn record(&mut self, now: u64, sample: HourSample) {
         let number = number(now);
         if self.known.back().is_none_or(|last| last.number < number) {
             // Mark the hour that has ended for storing, if it has minutes that were not stored yet.
@@ -142,13 +142,13 @@ impl Hours {
             {
                 self.due = Some(*last);
             }
-            self.add(Hour { number, ..Hour::default() });
+            self.add(HourSample { number, ..HourSample::default() });
         }
         let Some(hour) = self.known.back_mut() else { return };
         let before = hour.minutes / ROW_MINUTES;
         hour.minutes = (hour.minutes + sample.minutes).min(60);
         hour.offline = (hour.offline + sample.offline).min(60);
-        hour.has_links = sample.has_links;
+        hour.has_bridges = sample.has_bridges;
         hour.waiting = hour.waiting.max(sample.waiting);
         hour.received = hour.received.saturating_add(sample.received);
         hour.sent = hour.sent.saturating_add(sample.sent);
@@ -159,19 +159,19 @@ impl Hours {
     }
 
     /// An hour that is due to be stored.
-    pub(crate) fn take_due(&mut self) -> Option<Hour> {
+    pub(crate) fn take_due(&mut self) -> Option<HourSample> {
         self.due.take()
     }
 
     /// The current hour, as far as it has come.
-    pub(crate) fn current(&self) -> Option<Hour> {
+    pub(crate) fn current(&self) -> Option<HourSample> {
         self.known.back().copied()
     }
 
     /// The chart data of all known hours.
-    pub(crate) fn history(&self) -> History {
+    pub(crate) fn history(&self) -> ChartHistory {
         let known = || self.known.iter();
-        History {
+        ChartHistory {
             from: known().next().map_or(0, |hour| (u64::from(hour.number) + 1) * HOUR_MILLIS),
             step_s: 3600,
             waiting: known().map(|hour| hour.waiting).collect(),
@@ -194,36 +194,45 @@ mod tests {
 
     const NOW: u64 = 1_798_104_902_000;
 
-    fn minute(waiting: u32) -> Hour {
-        Hour { minutes: 1, waiting, received: 60, has_links: true, offline: 1, ..Hour::default() }
+    fn minute(waiting: u32) -> HourSample {
+        HourSample {
+            minutes: 1,
+            waiting,
+            received: 60,
+            has_bridges: true,
+            offline: 1,
+            ..HourSample::default()
+        }
     }
 
     #[test]
     fn an_hour_is_the_same_after_it_was_a_row_and_takes_the_place_of_an_old_one() {
-        let hour = Hour { number: 499_473, minutes: 60, waiting: u32::MAX, sent: 7, ..Hour::default() };
+        let hour =
+            HourSample { number: 499_473, minutes: 60, waiting: u32::MAX, sent: 7, ..HourSample::default() };
         let (key, value) = hour.row();
-        assert_eq!(Hour::of_row(&key, &value), Some(hour));
-        assert_eq!(Hour { number: hour.number + HOURS_MAX, ..hour }.row().0, key);
-        assert_eq!(Hour::of_row(b"upstream/x", &value), None);
-        assert_eq!(Hour::of_row(&key, &[9, 1]), None, "a newer program has written it");
-        assert_eq!(Hour::of_row(&key, &value[..5]), None);
+        assert_eq!(HourSample::of_row(&key, &value), Some(hour));
+        assert_eq!(HourSample { number: hour.number + HOURS_MAX, ..hour }.row().0, key);
+        assert_eq!(HourSample::of_row(b"upstream/x", &value), None);
+        assert_eq!(HourSample::of_row(&key, &[9, 1]), None, "a newer program has written it");
+        assert_eq!(HourSample::of_row(&key, &value[..5]), None);
     }
 
     #[test]
     fn a_restart_keeps_the_hours_and_shows_the_time_without_the_gateway() {
-        let mut hours = Hours::default();
+        let mut hours = HourlyHistory::default();
         let mut rows = std::collections::BTreeMap::new();
         for at in 0..125 {
-            hours.note(NOW + at * 60_000, minute(at as u32));
-            rows.extend(hours.take_due().map(Hour::row));
+            hours.record(NOW + at * 60_000, minute(at as u32));
+            rows.extend(hours.take_due().map(HourSample::row));
         }
         // It began at 35 minutes past the hour: two hours have ended, and the third one is worth a row after
         // ten minutes.
         assert_eq!(rows.len(), 3);
-        let stored: Vec<Hour> = rows.iter().filter_map(|(key, value)| Hour::of_row(key, value)).collect();
+        let stored: Vec<HourSample> =
+            rows.iter().filter_map(|(key, value)| HourSample::of_row(key, value)).collect();
         let later = NOW + 6 * HOUR_MILLIS;
-        let mut hours = Hours::new(stored, later);
-        hours.note(later, Hour { minutes: 1, ..Hour::default() });
+        let mut hours = HourlyHistory::new(stored, later);
+        hours.record(later, HourSample { minutes: 1, ..HourSample::default() });
         let history = hours.history();
         assert_eq!(history.waiting, [24, 84, 124, 124, 124, 124, 0]);
         assert_eq!(
@@ -231,6 +240,11 @@ mod tests {
             (&[0, 0, 0, 1, 1, 1, 1][..], &[1, 1, 1, 0, 0, 0, 1][..])
         );
         assert_eq!((history.in_per_s[1], history.in_per_s[4]), (1.0, 0.0));
-        assert!(Hours::new(vec![Hour { number: 1, ..Hour::default() }], later).known.is_empty(), "too old");
+        assert!(
+            HourlyHistory::new(vec![HourSample { number: 1, ..HourSample::default() }], later)
+                .known
+                .is_empty(),
+            "too old"
+        );
     }
 }

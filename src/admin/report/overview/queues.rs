@@ -39,7 +39,7 @@ pub struct QueueView {
     /// only for a named queue, shared subscription or open durable subscription that is asked for with `merged`
     /// and `name`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub holders: Vec<QueueHolder>,
+    pub holders: Vec<QueueConsumerView>,
     /// The number of clients that `holders` leaves out.
     pub holders_omitted: u64,
 }
@@ -47,7 +47,7 @@ pub struct QueueView {
 /// A client that takes from a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct QueueHolder {
+pub struct QueueConsumerView {
     /// Client identifier.
     pub client: String,
     /// The `client-id` header of a STOMP client.
@@ -148,14 +148,14 @@ impl QueueActivity {
         // Count only messages in flight on a connection, and not those of an offline session or a prepared transaction.
         let is_sending = clients.connected > 0 || clients.is_forwarded;
         Self {
-            in_flight: if is_sending { queue.inflight.into() } else { 0 },
+            in_flight: if is_sending { queue.in_flight.into() } else { 0 },
             connected: clients.connected,
             offline: clients.offline,
             is_forwarded: clients.is_forwarded,
             enqueued: counters.enqueued,
             restored: counters.restored,
             taken: counters.delivered,
-            rejected: counters.refused,
+            rejected: counters.rejected,
             expired: counters.expired,
             purged: counters.purged,
             moved: counters.moved,

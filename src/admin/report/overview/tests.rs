@@ -1,10 +1,10 @@
 use tidegate_model::status::{
-    BridgeStatus, LastRefusal, LinkSnapshot, LinkStage, NoSubscribers, PackStatus, QueueStatus,
-    ReceiptStatus, StoreCapacity, Terms, Unacknowledged,
+    BridgeStatus, LastRejection, LedgerCounts, LinkSnapshot, LinkStage, NoSubscribersAck,
+    OldestUnacknowledged, PackStatus, QueueStatus, ReceiptStatus, StoreCapacity,
 };
 
 use super::*;
-use crate::report::refused::Refused;
+use crate::report::rejections::RejectionView;
 
 const START: u64 = 1_700_000_000_000;
 const MINUTE: u64 = 60_000;
@@ -18,7 +18,7 @@ fn at(minutes: u64) -> Status {
         connected_since: Some(START),
         ..LinkSnapshot::default()
     });
-    let ledger = Terms { matched: minutes, acknowledged: minutes, ..Terms::default() };
+    let ledger = LedgerCounts { matched: minutes, acknowledged: minutes, ..LedgerCounts::default() };
     status.bridges.push(BridgeStatus { name: "dc".into(), ledger, ..BridgeStatus::default() });
     status
 }
@@ -33,19 +33,19 @@ fn wait(status: &mut Status, messages: u64, oldest_ms: u64) {
     bridge.oldest_ms = Some(oldest_ms);
 }
 
-fn told(status: &Status, watch: &mut Watch) -> HealthView {
-    watch.look(status);
+fn told(status: &Status, watch: &mut OverviewSampler) -> HealthView {
+    watch.sample_with_rates(status);
     Overview::new(status, &facts(), watch).health
 }
 
-fn facts() -> Facts {
+fn facts() -> OverviewFacts {
     let clients = ClientCounts { connected: 38, ..ClientCounts::default() };
-    Facts { gateway: "gw".into(), clients, ..Facts::default() }
+    OverviewFacts { gateway: "gw".into(), clients, ..OverviewFacts::default() }
 }
 
 /// Three minutes of calm, then an outage with 60 messages a minute and 1 MiB of them.
-fn outage(minutes: u64) -> (Status, Watch) {
-    let mut watch = Watch::default();
+fn outage(minutes: u64) -> (Status, OverviewSampler) {
+    let mut watch = OverviewSampler::default();
     let mut last = at(0);
     for minute in 0..minutes {
         let mut status = at(minute);
@@ -59,7 +59,7 @@ fn outage(minutes: u64) -> (Status, Watch) {
             link.failed_stage = Some(LinkStage::Connect);
             wait(&mut status, away * 60, away * MINUTE);
         }
-        watch.note_minute(&status);
+        watch.record_minute(&status);
         last = status;
     }
     (last, watch)
@@ -68,15 +68,15 @@ fn outage(minutes: u64) -> (Status, Watch) {
 #[test]
 fn more_than_two_gigabytes_a_day_are_told_with_their_topics_and_the_key_that_helps() {
     let overview = |kib_per_minute: u64, minutes: u64, hold_is_off| {
-        let mut watch = Watch::default();
+        let mut watch = OverviewSampler::default();
         let mut status = at(0);
         for minute in 0..=minutes {
             status = at(minute);
             status.store.bytes_written.insert("ring".into(), (9000 + minute * kib_per_minute) << 10);
-            watch.note_minute(&status);
+            watch.record_minute(&status);
         }
         let write_shares = vec![("plant/#".to_owned(), 80), ("door".to_owned(), 15)];
-        Overview::new(&status, &Facts { write_shares, hold_is_off, ..facts() }, &mut watch)
+        Overview::new(&status, &OverviewFacts { write_shares, hold_is_off, ..facts() }, &mut watch)
     };
     assert_eq!(overview(9000, 1, false).disk.written_per_day_bytes, None);
     let light = overview(1024, 10, false);
@@ -115,7 +115,7 @@ fn an_outage_is_told_with_what_waits_and_how_long_there_is_room() {
 
 #[test]
 fn a_bridge_that_waits_for_a_subscriber_is_neither_stuck_nor_slow() {
-    let mut watch = Watch::default();
+    let mut watch = OverviewSampler::default();
     let mut health = HealthView::default();
     for second in 1..=60 {
         let mut status = Status { uptime_ms: second * 1000, ..at(1) };
@@ -131,14 +131,18 @@ fn a_bridge_that_waits_for_a_subscriber_is_neither_stuck_nor_slow() {
 #[test]
 fn a_full_stop_in_a_name_does_not_end_the_headline() {
     let stalled = vec![StalledSession { name: "St. Anna".into(), waiting: 7, ..StalledSession::default() }];
-    let overview = Overview::new(&at(1), &Facts { stalled, ..facts() }, &mut Watch::default());
+    let overview =
+        Overview::new(&at(1), &OverviewFacts { stalled, ..facts() }, &mut OverviewSampler::default());
     assert_eq!(overview.health.headline, "St. Anna is offline and fills the disk with 7 messages");
 }
 
 #[test]
 fn a_session_with_little_of_the_disk_never_gets_the_command_that_deletes_it() {
-    let small =
-        StalledSession { word: Some("pump".into()), small_among: Some(30), ..StalledSession::default() };
+    let small = StalledSession {
+        shell_word: Some("pump".into()),
+        small_among: Some(30),
+        ..StalledSession::default()
+    };
     assert_eq!(small.problem().text, "30 stalled sessions fill the disk together.");
     for missed in [None, Some(2)] {
         let hint = StalledSession { missed, ..small.clone() }.problem().hint;
@@ -150,11 +154,11 @@ fn a_session_with_little_of_the_disk_never_gets_the_command_that_deletes_it() {
 fn a_rate_that_the_bridge_has_chosen_is_named_and_explains_a_backlog() {
     let mut status = at(1);
     status.links[0].progress.throttled_per_min = Some(12);
-    let health = told(&status, &mut Watch::default());
+    let health = told(&status, &mut OverviewSampler::default());
     assert_eq!(Vec::from_iter(health.problems.iter().map(Problem::short)), ["link_throttled:dc"]);
     assert!(!health.headline.contains("at most"), "{}", health.headline);
     wait(&mut status, 500, 5000);
-    let health = told(&status, &mut Watch::default());
+    let health = told(&status, &mut OverviewSampler::default());
     assert_eq!(health.headline, "dc sends at most 12 messages a minute");
     let problem = &health.problems[0];
     assert!(problem.in_headline && problem.hint.contains("tidegate queue retry dc"), "{problem:?}");
@@ -170,8 +174,8 @@ fn acknowledgements_without_a_subscriber_make_the_headline_while_there_are_no_ot
         let mut status = at(9);
         status.bridges[0].ledger.no_subscribers = 7;
         status.links[0].progress.no_subscribers =
-            Some(NoSubscribers { age_ms: 0, routed_ms, had_subscribers });
-        let health = told(&status, &mut Watch::default());
+            Some(NoSubscribersAck { age_ms: 0, routed_ms, had_subscribers });
+        let health = told(&status, &mut OverviewSampler::default());
         assert_eq!((health.headline.as_str(), health.state), (headline, state));
         let end = "Since the start: 7 had no subscriber at the central broker.";
         assert!(health.text.ends_with(end), "{}", health.text);
@@ -185,8 +189,8 @@ fn a_link_that_connects_for_the_first_time_is_no_problem_yet() {
         status.uptime_ms = uptime_ms;
         status.links[0].connected_since = None;
         status.links[0].last_error = error.map(Into::into);
-        let mut watch = Watch::default();
-        watch.look(&status);
+        let mut watch = OverviewSampler::default();
+        watch.sample_with_rates(&status);
         let health = Overview::new(&status, &facts(), &mut watch).health;
         (health.headline, health.state, health.problems.len())
     };
@@ -197,13 +201,13 @@ fn a_link_that_connects_for_the_first_time_is_no_problem_yet() {
 
 #[test]
 fn a_link_that_a_reload_has_added_is_away_since_then() {
-    let mut watch = Watch::default();
-    watch.look(&at(60));
+    let mut watch = OverviewSampler::default();
+    watch.sample_with_rates(&at(60));
     let mut status = at(60);
     status.uptime_ms += 20_000;
     let refused = Some("no route to host".into());
     status.links.push(LinkSnapshot { name: "new".into(), last_error: refused, ..LinkSnapshot::default() });
-    watch.look(&status);
+    watch.sample_with_rates(&status);
     assert_eq!(
         Overview::new(&status, &facts(), &mut watch).health.headline,
         "Bridge new has been offline for 0 s"
@@ -220,7 +224,7 @@ fn a_broker_that_does_not_let_the_gateway_in_is_told_from_one_that_is_away() {
         Some("the upstream refused the connection: bad user name or password".into());
     let secret = Some("/etc/tidegate/dc.password".into());
     let files = BridgeFiles { bridge: "dc".into(), secret, ..BridgeFiles::default() };
-    let found = problems(&status, &Facts { bridge_files: [files].into(), ..facts() }, &mut watch);
+    let found = problems(&status, &OverviewFacts { bridge_files: [files].into(), ..facts() }, &mut watch);
     let login = found.iter().find(|problem| problem.code == "link_login").unwrap();
     let text = "Bridge dc has been unable to log in for 16 min: the upstream refused the connection: bad user name or password.";
     assert_eq!((login.text.as_str(), login.subject.as_str()), (text, "dc"));
@@ -264,9 +268,9 @@ fn a_forecast_needs_five_minutes_of_growth() {
     let (status, watch) = outage(9);
     assert_eq!(watch.full_in_s(status.store.room_bytes), Some(1024 * 60));
     assert_eq!(watch.full_in_s(None), None);
-    let mut calm = Watch::default();
+    let mut calm = OverviewSampler::default();
     for minute in 0..100 {
-        calm.note_minute(&at(minute));
+        calm.record_minute(&at(minute));
     }
     assert_eq!(calm.full_in_s(Some(1 << 30)), None, "a disk that does not fill");
 }
@@ -279,7 +283,7 @@ fn after_outage(backlogs: [u64; 3], sent: u64) -> HealthView {
         status.uptime_ms += 2000;
         status.links[0].acked += sent;
         wait(&mut status, backlog, 16 * MINUTE);
-        watch.look(&status);
+        watch.sample_with_rates(&status);
     }
     told(&status, &mut watch)
 }
@@ -298,22 +302,22 @@ fn a_backlog_is_said_to_shrink_only_when_it_does() {
 
 #[test]
 fn one_message_that_is_stuck_among_others_makes_the_headline_with_a_long_reason_in_full() {
-    let mut watch = Watch::default();
+    let mut watch = OverviewSampler::default();
     let mut status = at(0);
     for minute in 1..=20 {
         status = at(minute);
         status.links[0].acked = minute;
-        let first = Unacknowledged { topic: "alarms/door".into(), age_ms: minute * MINUTE };
+        let first = OldestUnacknowledged { topic: "alarms/door".into(), age_ms: minute * MINUTE };
         status.links[0].progress.unacknowledged = Some(first);
         wait(&mut status, 1, minute * MINUTE);
-        watch.look(&status);
+        watch.sample_with_rates(&status);
     }
     let health = told(&status, &mut watch);
     assert_eq!((&*health.headline, health.problems[0].since), ("dc has been stuck for 20 min", START));
     assert!(health.text.contains("a message on alarms/door"), "{}", health.text);
     let reason = format!("{}: quota exceeded", "x".repeat(900));
     let refusal =
-        LastRefusal { topic: "alarms/door".into(), reason, age_ms: 0, acknowledged_since: 3, denial: None };
+        LastRejection { topic: "alarms/door".into(), reason, age_ms: 0, acknowledged_since: 3, denial: None };
     status.links[0].progress.last_refusal = Some(refusal);
     let health = told(&status, &mut watch);
     assert!(
@@ -350,18 +354,18 @@ fn what_was_not_delivered_is_named_for_as_long_as_the_ledger_has_it() {
 fn the_status_says_who_has_acknowledged_and_what_nobody_has() {
     let mut status = at(5);
     status.bridges[0].ledger.sent_qos0 = 2;
-    let text = told(&status, &mut Watch::default()).text;
+    let text = told(&status, &mut OverviewSampler::default()).text;
     let start =
         "The central broker has acknowledged 5 messages since the start. 2 messages were sent with QoS 0";
     assert!(text.starts_with(start), "{text}");
 
     // Without receipts the gateway knows nothing of an unpacker.
     status.links[0].progress.pack = Some(PackStatus::default());
-    assert_eq!(told(&status, &mut Watch::default()).text, text);
+    assert_eq!(told(&status, &mut OverviewSampler::default()).text, text);
 
     let receipts = Some(ReceiptStatus::default());
     status.links[0].progress.pack = Some(PackStatus { receipts, ..PackStatus::default() });
-    let text = told(&status, &mut Watch::default()).text;
+    let text = told(&status, &mut OverviewSampler::default()).text;
     assert!(text.contains("those in packs once the unpacker had stored them"), "{text}");
 }
 
@@ -372,7 +376,7 @@ fn a_link_whose_first_address_is_away_says_which_one_it_uses_and_why() {
     link.address = "mqtt://spare:1883".into();
     link.home_away_since = Some(START + 15 * MINUTE);
     link.home_error = Some("no connection to 10.0.0.1:1883: Connection refused".into());
-    let overview = Overview::new(&status, &facts(), &mut Watch::default());
+    let overview = Overview::new(&status, &facts(), &mut OverviewSampler::default());
     assert_eq!(overview.health.headline, "Forwarding to dc");
     let [problem] = &overview.health.problems[..] else { panic!("{:?}", overview.health.problems) };
     assert_eq!((problem.short().as_str(), problem.since), ("link_at_standby:dc", START + 15 * MINUTE));
@@ -386,12 +390,12 @@ fn a_link_whose_first_address_is_away_says_which_one_it_uses_and_why() {
 fn an_outage_goes_on_over_a_restart_unless_its_record_may_be_out_of_date() {
     let (status, mut watch) = outage(20);
     let rows = watch.take_rows(&status);
-    let headline = |rows: &[Row], minutes: u64, waiting_at_start: u64| {
+    let headline = |rows: &[HistoryRow], minutes: u64, waiting_at_start: u64| {
         let mut status = Status { started_wall: START + minutes * MINUTE, uptime_ms: 3000, ..at(0) };
         status.links[0].connected_since = None;
         status.links[0].last_error = Some("no route".into());
         status.bridges[0].ledger.waiting_at_start = waiting_at_start;
-        told(&status, &mut Watch::new(rows, status.started_wall)).headline
+        told(&status, &mut OverviewSampler::new(rows, status.started_wall)).headline
     };
     assert_eq!(headline(&rows, 20, 0), "Bridge dc has been offline for 17 min");
     assert_eq!(headline(&rows, 123, 960), "Bridge dc has been offline for 2 h");
@@ -409,7 +413,7 @@ fn setting_the_date_makes_no_outage_longer() {
 
 #[test]
 fn a_calm_gateway_says_so_in_one_sentence() {
-    let mut watch = Watch::default();
+    let mut watch = OverviewSampler::default();
     let overview = Overview::new(&at(1), &facts(), &mut watch);
     assert_eq!(overview.health.headline, "Forwarding to dc");
     let text = "The central broker has acknowledged 1 message since the start. 38 clients are connected.";
@@ -417,7 +421,7 @@ fn a_calm_gateway_says_so_in_one_sentence() {
     assert_eq!(overview.health.state, HealthState::Ready);
     assert_eq!(overview.flow.in_per_s, None, "one look tells no rate");
     let fresh = Status { started_wall: START, ..Status::default() };
-    let overview = Overview::new(&fresh, &Facts::default(), &mut watch);
+    let overview = Overview::new(&fresh, &OverviewFacts::default(), &mut watch);
     assert_eq!(overview.health.headline, "Ready, and no client is connected");
 }
 
@@ -444,7 +448,7 @@ fn a_full_disk_comes_before_a_link_that_is_away() {
 
 #[test]
 fn a_queue_that_drops_is_a_problem_for_an_hour() {
-    let mut watch = Watch::default();
+    let mut watch = OverviewSampler::default();
     let mut found = Vec::new();
     for minute in 0..100 {
         let mut status = at(minute);
@@ -458,9 +462,9 @@ fn a_queue_that_drops_is_a_problem_for_an_hour() {
                 ..QueueStatus::default()
             });
         }
-        watch.look(&status);
+        watch.sample_with_rates(&status);
         found.push(problems(&status, &facts(), &mut watch).first().map(|problem| problem.text.clone()));
-        watch.note_minute(&status);
+        watch.record_minute(&status);
     }
     assert_eq!(found[9], None);
     assert_eq!(
@@ -472,7 +476,7 @@ fn a_queue_that_drops_is_a_problem_for_an_hour() {
 
 #[test]
 fn who_is_rejected_is_a_problem_until_it_is_here() {
-    let refused = Refused {
+    let rejection = RejectionView {
         cause: "wrong_password".into(),
         client: "<img src=x onerror=alert(1)>".into(),
         count: 28,
@@ -480,22 +484,26 @@ fn who_is_rejected_is_a_problem_until_it_is_here() {
         last: START + 14 * MINUTE,
         text: "It is rejected.".into(),
         steps: tidegate_model::text::remedy::Remedy::from("Correct it.").steps().to_vec(),
-        ..Refused::default()
+        ..RejectionView::default()
     };
-    let mut facts = Facts { refused: vec![RejectedClient { refused, is_here: false }], ..facts() };
-    let found = problems(&at(15), &facts, &mut Watch::default());
+    let mut facts = OverviewFacts {
+        rejected_clients: vec![RejectedClient { rejection, is_connected: false }],
+        ..facts()
+    };
+    let found = problems(&at(15), &facts, &mut OverviewSampler::default());
     assert_eq!((found[0].code.as_str(), found[0].count, found[0].since), ("login_refused", 28, START));
     assert_eq!(found[0].hint, "28 times in 14 min, most recently 1 min ago. Correct it.");
     assert_eq!(health(&found).reasons, ["It is rejected."]);
-    facts.refused[0].is_here = true;
-    assert!(problems(&at(15), &facts, &mut Watch::default()).is_empty());
+    facts.rejected_clients[0].is_connected = true;
+    assert!(problems(&at(15), &facts, &mut OverviewSampler::default()).is_empty());
 }
 
 #[test]
 fn devices_that_were_lost_together_make_the_headline_for_an_hour_and_are_a_notice_afterwards() {
-    let facts = Facts { vanished: (0..12).map(|n| (format!("d{n}"), START + n)).collect(), ..facts() };
+    let facts =
+        OverviewFacts { vanished: (0..12).map(|n| (format!("d{n}"), START + n)).collect(), ..facts() };
     let [soon, later] =
-        [4, 60].map(|minutes| Overview::new(&at(minutes), &facts, &mut Watch::default()).health);
+        [4, 60].map(|minutes| Overview::new(&at(minutes), &facts, &mut OverviewSampler::default()).health);
     assert_eq!(
         (&*soon.headline, soon.state),
         ("12 clients went offline together 4 min ago", HealthState::Degraded)
@@ -506,10 +514,11 @@ fn devices_that_were_lost_together_make_the_headline_for_an_hour_and_are_a_notic
 
 #[test]
 fn a_headline_about_clients_hides_no_loss() {
-    let facts = Facts { vanished: (0..12).map(|n| (format!("d{n}"), START + n)).collect(), ..facts() };
+    let facts =
+        OverviewFacts { vanished: (0..12).map(|n| (format!("d{n}"), START + n)).collect(), ..facts() };
     let mut status = at(4);
     status.bridges[0].ledger.expired = 3;
-    let health = Overview::new(&status, &facts, &mut Watch::default()).health;
+    let health = Overview::new(&status, &facts, &mut OverviewSampler::default()).health;
     assert!(health.headline.contains("went offline together"), "{}", health.headline);
     assert!(
         health.text.ends_with("Since the start: 3 expired while queued for bridge dc."),
@@ -520,8 +529,9 @@ fn a_headline_about_clients_hides_no_loss() {
 
 #[test]
 fn dead_letters_are_a_notice_and_the_gateway_stays_healthy() {
-    let facts = Facts { dead_letters: vec![("dead-letters".into(), 12), ("other".into(), 0)], ..facts() };
-    let found = problems(&at(1), &facts, &mut Watch::default());
+    let facts =
+        OverviewFacts { dead_letters: vec![("dead-letters".into(), 12), ("other".into(), 0)], ..facts() };
+    let found = problems(&at(1), &facts, &mut OverviewSampler::default());
     assert_eq!(found.len(), 1);
     assert_eq!(found[0].text, "12 dead letters are queued in dead-letters.");
     assert_eq!(found[0].action.as_ref().unwrap().href, "#queue/dead-letters");
@@ -530,7 +540,7 @@ fn dead_letters_are_a_notice_and_the_gateway_stays_healthy() {
 
 #[test]
 fn a_day_of_history_is_small_and_an_outage_stays_visible() {
-    let mut watch = Watch::default();
+    let mut watch = OverviewSampler::default();
     for minute in 0..3000 {
         let mut status = at(minute);
         if minute == 2500 {
@@ -538,7 +548,7 @@ fn a_day_of_history_is_small_and_an_outage_stays_visible() {
             status.links[0].progress.offline_ms = Some(12_000);
             wait(&mut status, 999, 0);
         }
-        watch.note_minute(&status);
+        watch.record_minute(&status);
     }
     let history = watch.history(START + 3000 * MINUTE);
     assert_eq!((history.step_s, history.waiting.len()), (600, 144));
@@ -550,28 +560,28 @@ fn a_day_of_history_is_small_and_an_outage_stays_visible() {
 
 #[test]
 fn minutes_that_were_missed_are_filled_in() {
-    let mut watch = Watch::default();
-    watch.note_minute(&at(1));
-    watch.note_minute(&at(1));
-    watch.note_minute(&at(5));
+    let mut watch = OverviewSampler::default();
+    watch.record_minute(&at(1));
+    watch.record_minute(&at(1));
+    watch.record_minute(&at(5));
     assert_eq!(watch.history(START + 5 * MINUTE).known, [1; 6]);
-    watch.note_minute(&at(1_000_000));
+    watch.record_minute(&at(1_000_000));
     assert_eq!(watch.history(START + 1_000_000 * MINUTE).waiting.len(), 144);
 }
 
 #[test]
 fn a_restart_keeps_the_history_and_no_forecast_is_made_of_it() {
-    let mut watch = Watch::default();
+    let mut watch = OverviewSampler::default();
     let mut stored = std::collections::BTreeMap::new();
     for minute in 0..300 {
         let mut status = at(minute);
         status.links[0].connected_since = (minute < 200).then_some(START);
         wait(&mut status, minute.saturating_sub(200), 0);
-        watch.note_minute(&status);
+        watch.record_minute(&status);
         stored.extend(watch.take_rows(&status));
     }
-    let mut watch = Watch::new(&stored.into_iter().collect::<Vec<_>>(), START + 300 * MINUTE);
-    watch.note_minute(&Status { started_wall: START + 300 * MINUTE, ..at(0) });
+    let mut watch = OverviewSampler::new(&stored.into_iter().collect::<Vec<_>>(), START + 300 * MINUTE);
+    watch.record_minute(&Status { started_wall: START + 300 * MINUTE, ..at(0) });
     let history = watch.history(START + 300 * MINUTE);
     assert!((290..=360).contains(&(history.step_s * history.waiting.len() as u64 / 60)), "{history:?}");
     assert!(history.waiting.iter().any(|waiting| *waiting >= 90), "{history:?}");

@@ -18,31 +18,31 @@ const SAMPLE_MILLIS_MAX: u64 = 70_000;
 /// The shortest time over which a trend is reported.
 const TREND_MILLIS_MIN: u64 = 2000;
 /// After this long in one direction, or unchanged, earlier samples of a backlog no longer count.
-const SETTLED_MILLIS: u64 = 15_000;
+const STEADY_MILLIS: u64 = 15_000;
 /// Drops that lie further apart are separate events.
 pub(crate) const DROPS_MILLIS: u64 = 3_600_000;
 
 /// The trends of all bridges, by name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Trends(BTreeMap<String, Trend>);
+pub(crate) struct BridgeTrends(BTreeMap<String, BridgeTrend>);
 
 /// The trend of one bridge.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Trend {
+pub(crate) struct BridgeTrend {
     /// Uptime and backlog while the bridge has been connected.
     samples: Deque<(u64, u64), SAMPLES_MAX>,
-    drops: BTreeMap<String, Drops>,
+    drops: BTreeMap<String, DropSeries>,
     filters: Vec<String>,
     matched: u64,
     /// Whether a message has matched since the rules were last changed.
     pub has_matched: bool,
     /// The publish counters at the time when a message last matched a rule.
-    pub last_match: Published,
+    pub last_match: PublishCounts,
 }
 
 /// Drops for one cause.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Drops {
+pub(crate) struct DropSeries {
     count: u64,
     /// The uptime at which the latest series of drops began.
     pub first: u64,
@@ -52,7 +52,7 @@ pub(crate) struct Drops {
 
 /// What clients had published at one moment.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Published {
+pub(crate) struct PublishCounts {
     pub at: u64,
     pub messages: u64,
     /// Messages that matched no bridge and no subscriber.
@@ -61,13 +61,13 @@ pub(crate) struct Published {
 
 /// How a backlog has changed lately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Change {
+pub(crate) struct BacklogChange {
     pub before: u64,
     pub now: u64,
     pub millis: u64,
 }
 
-impl Published {
+impl PublishCounts {
     pub(crate) fn of(status: &Status) -> Self {
         let traffic = &status.traffic;
         Self {
@@ -78,7 +78,7 @@ impl Published {
     }
 }
 
-impl Change {
+impl BacklogChange {
     /// Messages a second; negative if the backlog shrinks.
     pub(crate) fn per_s(self) -> f64 {
         debug_assert!(self.millis > 0, "a change spans some time");
@@ -91,26 +91,26 @@ impl Change {
     }
 }
 
-impl Trends {
+impl BridgeTrends {
     /// Samples a status.
     pub(crate) fn sample(&mut self, status: &Status) {
         self.0.retain(|name, _| status.bridges.iter().any(|bridge| bridge.name == *name));
         for bridge in &status.bridges {
-            let new = || Trend { filters: bridge.filters.clone(), ..Trend::default() };
+            let new = || BridgeTrend { filters: bridge.filters.clone(), ..BridgeTrend::default() };
             let trend = self.0.entry(bridge.name.clone()).or_insert_with(new);
             trend.sample(bridge, status);
-            trend.note_drops(bridge, status.uptime_ms);
-            trend.note_matches(bridge, status);
+            trend.record_drops(bridge, status.uptime_ms);
+            trend.record_matches(bridge, status);
         }
     }
 
     /// The trend of `bridge`. `None`: the bridge was never sampled.
-    pub(crate) fn of(&self, bridge: &BridgeStatus) -> Option<&Trend> {
+    pub(crate) fn of(&self, bridge: &BridgeStatus) -> Option<&BridgeTrend> {
         self.0.get(&bridge.name)
     }
 }
 
-impl Trend {
+impl BridgeTrend {
     fn sample(&mut self, bridge: &BridgeStatus, status: &Status) {
         let now = status.uptime_ms;
         let Some(since) = status.links_of(&bridge.name).filter_map(|link| link.connected_since).min() else {
@@ -127,7 +127,7 @@ impl Trend {
         }
     }
 
-    fn note_drops(&mut self, bridge: &BridgeStatus, now: u64) {
+    fn record_drops(&mut self, bridge: &BridgeStatus, now: u64) {
         for (cause, &count) in &bridge.ledger.dropped {
             if count == 0 {
                 continue;
@@ -145,11 +145,11 @@ impl Trend {
         }
     }
 
-    fn note_matches(&mut self, bridge: &BridgeStatus, status: &Status) {
+    fn record_matches(&mut self, bridge: &BridgeStatus, status: &Status) {
         if self.matched != bridge.ledger.matched {
             self.matched = bridge.ledger.matched;
             self.has_matched = true;
-            self.last_match = Published::of(status);
+            self.last_match = PublishCounts::of(status);
         }
         if self.filters != bridge.filters {
             self.filters.clone_from(&bridge.filters);
@@ -158,13 +158,13 @@ impl Trend {
     }
 
     /// When messages were dropped for this cause.
-    pub(crate) fn drops(&self, cause: &str) -> Option<Drops> {
+    pub(crate) fn drops(&self, cause: &str) -> Option<DropSeries> {
         self.drops.get(cause).copied()
     }
 
     /// The change since the backlog last turned. One that turns often, as under periodic bursts, is judged by
     /// all samples. `None`: too few samples.
-    pub(crate) fn change(&self) -> Option<Change> {
+    pub(crate) fn change(&self) -> Option<BacklogChange> {
         let mut turns = 0;
         let mut direction = Ordering::Equal;
         let mut turned_at = 0;
@@ -186,11 +186,11 @@ impl Trend {
         let (end, now) = *self.samples.back()?;
         let since = |at: usize| {
             let (start, before) = *self.samples.get(at).expect("the index comes from the samples");
-            Change { before, now, millis: end - start }
+            BacklogChange { before, now, millis: end - start }
         };
-        let is_steady = since(steady_from).millis >= SETTLED_MILLIS;
+        let is_steady = since(steady_from).millis >= STEADY_MILLIS;
         let run = since(if is_steady { steady_from } else { turned_at });
-        let change = if turns <= 1 || run.millis >= SETTLED_MILLIS { run } else { since(0) };
+        let change = if turns <= 1 || run.millis >= STEADY_MILLIS { run } else { since(0) };
         (change.millis >= TREND_MILLIS_MIN).then_some(change)
     }
 }
@@ -203,7 +203,7 @@ mod tests {
     fn per_s(backlog: impl IntoIterator<Item = u64>) -> Option<f64> {
         let mut samples = Deque::new();
         samples.extend((0..).step_by(1000).zip(backlog));
-        Trend { samples, ..Trend::default() }.change().map(Change::per_s)
+        BridgeTrend { samples, ..BridgeTrend::default() }.change().map(BacklogChange::per_s)
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tidegate_model::status::{LinkSnapshot, Status};
 use tidegate_model::text::reason;
 
-use super::connections::{CONNECTING_MILLIS, Connection, Connections};
+use super::connections::{CONNECTING_MILLIS, ConnectionHistories, ConnectionHistory};
 use crate::report::bridge::{LinkHistory, Outage};
 
 /// The most outages that are remembered for a connection.
@@ -24,10 +24,10 @@ const ROUNDING_MILLIS: u64 = 250;
 
 /// The outages and data volumes of all connections, by link name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Uplinks(BTreeMap<String, Uplink>);
+pub(crate) struct UplinkHistories(BTreeMap<String, UplinkHistory>);
 
 #[derive(Clone, Debug, Default)]
-struct Uplink {
+struct UplinkHistory {
     /// The most recent outages, the latest first.
     outages: VecDeque<RecordedOutage>,
     outages_total: u64,
@@ -67,14 +67,14 @@ struct Volume {
     bytes: [u64; 2],
 }
 
-impl Uplinks {
+impl UplinkHistories {
     /// Samples a status that `connections` has sampled.
-    pub(crate) fn sample(&mut self, status: &Status, connections: &Connections) {
+    pub(crate) fn sample(&mut self, status: &Status, connections: &ConnectionHistories) {
         self.0.retain(|name, _| status.links.iter().any(|link| link.name == *name));
         for link in &status.links {
             let uplink = self.0.entry(link.name.clone()).or_default();
-            uplink.note_outage(link, status, connections.of(link));
-            uplink.note_volume(link, status.uptime_ms);
+            uplink.record_outage(link, status, connections.of(link));
+            uplink.record_volume(link, status.uptime_ms);
         }
     }
 
@@ -111,9 +111,9 @@ impl Uplinks {
     }
 }
 
-impl Uplink {
-    fn note_outage(&mut self, link: &LinkSnapshot, status: &Status, known: Connection) {
-        let Connection { offline_ms, is_lower_bound, .. } = known;
+impl UplinkHistory {
+    fn record_outage(&mut self, link: &LinkSnapshot, status: &Status, known: ConnectionHistory) {
+        let ConnectionHistory { offline_ms, is_lower_bound, .. } = known;
         let has_reconnected = self.reconnects < link.reconnects;
         self.reconnects = link.reconnects;
         let connected_ms = link.connected_since.map_or(0, |since| status.now().saturating_sub(since));
@@ -146,7 +146,7 @@ impl Uplink {
         self.outages_total += 1;
     }
 
-    fn note_volume(&mut self, link: &LinkSnapshot, now: u64) {
+    fn record_volume(&mut self, link: &LinkSnapshot, now: u64) {
         let counts = [link.counters.sent_bytes, link.counters.received_bytes];
         for (direction, count) in counts.into_iter().enumerate() {
             self.latest.bytes[direction] += count.saturating_sub(self.counted[direction]);
@@ -165,12 +165,12 @@ impl Uplink {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Watch;
+    use super::super::OverviewSampler;
     use super::*;
 
     const START: u64 = 1_798_102_800_000;
 
-    fn sample(watch: &mut Watch, seconds: u64, link: LinkSnapshot) -> LinkHistory {
+    fn sample(watch: &mut OverviewSampler, seconds: u64, link: LinkSnapshot) -> LinkHistory {
         let links = vec![link];
         let status = Status { started_wall: START, uptime_ms: seconds * 1000, links, ..Status::default() };
         watch.sample(&status);
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn each_outage_is_listed_once_with_its_start_its_length_and_its_error() {
-        let watch = &mut Watch::default();
+        let watch = &mut OverviewSampler::default();
         assert_eq!(outages(&sample(watch, 1, LinkSnapshot::default())), [], "the first attempt is none");
         sample(watch, 5, connected(2, 0));
         sample(watch, 10, offline(3, 0));
@@ -214,14 +214,14 @@ mod tests {
 
     #[test]
     fn only_the_last_outages_are_listed_and_all_are_counted() {
-        let watch = &mut Watch::default();
+        let watch = &mut OverviewSampler::default();
         let history = (0..=50).map(|n| sample(watch, n * 10 + 1, connected(n * 10, n))).last().unwrap();
         assert_eq!((history.outages.len(), history.outages_total), (OUTAGES_MAX, 50));
     }
 
     #[test]
     fn bytes_per_day_follow_the_last_day_and_survive_a_restart_of_the_link() {
-        let watch = &mut Watch::default();
+        let watch = &mut OverviewSampler::default();
         let mut per_day = |seconds: u64, sent: u64| {
             let mut link = connected(0, 0);
             link.counters.sent_bytes = sent;

@@ -20,7 +20,7 @@ const PEM_LINE_BYTES: usize = 48;
 
 /// A certificate, for display and for `ca_file`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Certificate {
+pub struct PresentedCertificate {
     /// The subject's name, safe to print to a terminal.
     pub subject: Box<str>,
     /// The issuer's name, safe to print to a terminal.
@@ -35,7 +35,7 @@ pub struct Certificate {
     pub is_leaf: bool,
 }
 
-impl Certificate {
+impl PresentedCertificate {
     /// Reads the DER form. `None`: it is malformed.
     pub fn parse(der: &[u8]) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
@@ -55,9 +55,9 @@ impl Certificate {
 
 /// A verifier that keeps the chain of one handshake, and rejects every certificate.
 #[derive(Debug, Default)]
-pub(crate) struct Recorder(OnceLock<Vec<CertificateDer<'static>>>);
+pub(crate) struct CertificateRecorder(OnceLock<Vec<CertificateDer<'static>>>);
 
-impl Recorder {
+impl CertificateRecorder {
     /// A TLS configuration with this recorder as its verifier, and with the bridge's ALPN protocol.
     pub(crate) fn client_config(self: &Arc<Self>, tls: Option<&TlsConfig>) -> Result<ClientConfig, Error> {
         let mut config = ClientConfig::builder_with_provider(crypto_provider())
@@ -70,20 +70,20 @@ impl Recorder {
     }
 
     /// The central broker's own certificate.
-    pub(crate) fn leaf(&self) -> Option<Certificate> {
-        Some(Certificate { is_leaf: true, ..Certificate::parse(self.0.get()?.first()?)? })
+    pub(crate) fn leaf(&self) -> Option<PresentedCertificate> {
+        Some(PresentedCertificate { is_leaf: true, ..PresentedCertificate::parse(self.0.get()?.first()?)? })
     }
 
     /// The last certificate of the chain: a CA's, if the central broker sends one.
-    pub(crate) fn top(&self) -> Option<Certificate> {
+    pub(crate) fn top(&self) -> Option<PresentedCertificate> {
         match &self.0.get()?[..] {
-            [_, .., top] => Certificate::parse(top),
+            [_, .., top] => PresentedCertificate::parse(top),
             _ => self.leaf(),
         }
     }
 }
 
-impl ServerCertVerifier for Recorder {
+impl ServerCertVerifier for CertificateRecorder {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -3,18 +3,22 @@
 use std::time::{Duration, Instant};
 
 use tidegate_files::system_clock::date;
-use tidegate_model::pack::{self, Head, Item, Receipt, Sequence, Writer};
+use tidegate_model::pack::{self, MessageToPack, PackHead, PackSequence, Receipt, Writer};
 use tidegate_model::{Message, MessageHead, Mono, Qos};
 use tokio::time::timeout;
 
-use super::{ClientId, Failure, Fault, Progress, Report, Step, TEST_PAYLOAD, no_answer, plain_topic};
-use crate::config::LinkConfig;
-use crate::config::kind::Kind;
-use crate::io::socket::{Socket, Turn, Wire};
-use crate::requests::{
-    Cause, Credentials, OutMessage, Outcome, Refused, Request, SessionPresence, Stamps, Tag,
+use super::{
+    Report, TEST_PAYLOAD, TestClientId, TestFailure, TestFailureKind, TestProgress, TestStep, no_response,
+    plain_topic,
 };
-use crate::upstream::{self, Conversation};
+use crate::config::LinkConfig;
+use crate::config::kind::ProtocolKind;
+use crate::io::socket::{BufferedSocket, ByteStream, SocketEvent};
+use crate::requests::{
+    Credentials, DisconnectCause, MessageRejection, MessageStamps, MessageTag, OutMessage, SessionPresence,
+    UpstreamOutcome, UpstreamRequest,
+};
+use crate::upstream::{self, ProtocolClient};
 
 /// The longest wait for a receipt or for an incoming pack, in milliseconds.
 const ARRIVAL_MILLIS_MAX: u64 = 10_000;
@@ -23,20 +27,20 @@ const EMPTY_PACK: &str = "the pack is empty, so the unpacker's ACL is not tested
 
 /// The protocol side of a test. Call [`log_in`](Self::log_in) with new streams until it returns a connection,
 /// then one of the methods that consume the connection.
-pub(crate) struct Exchange<'a> {
+pub(crate) struct TestExchange<'a> {
     config: &'a LinkConfig,
-    client_id: ClientId,
-    session: Box<dyn Conversation>,
+    client_id: TestClientId,
+    session: Box<dyn ProtocolClient>,
     started: Instant,
     /// The stream and the number of the test's pack.
-    sequence: Sequence,
+    sequence: PackSequence,
     /// The unpacker's receipt for the test's pack, once it has arrived.
-    receipt: Option<pack::Outcome>,
+    receipt: Option<pack::ReceiptOutcome>,
 }
 
 /// A connection on which a login was sent.
-pub struct Connection {
-    socket: Socket,
+pub struct TestConnection {
+    socket: BufferedSocket,
     /// Whether the connection broke, or the peer has closed it.
     is_lost: bool,
     /// Whether the central broker had a session for this client ID.
@@ -45,22 +49,24 @@ pub struct Connection {
     rejected_subscription: Option<String>,
 }
 
-impl Connection {
-    fn check_subscription(&self) -> Result<(), Failure> {
+impl TestConnection {
+    fn check_subscription(&self) -> Result<(), TestFailure> {
         match self.rejected_subscription.clone() {
-            Some(why) => Err(Failure { step: Step::Subscribe, fault: Fault::Rejected, why }),
+            Some(why) => {
+                Err(TestFailure { step: TestStep::Subscribe, fault: TestFailureKind::Rejected, why })
+            }
             None => Ok(()),
         }
     }
 }
 
-impl<'a> Exchange<'a> {
-    pub(crate) fn new(config: &'a LinkConfig, client_id: ClientId) -> Self {
-        let sequence = Sequence { stream: date().0, number: 0, first: true, last: false };
+impl<'a> TestExchange<'a> {
+    pub(crate) fn new(config: &'a LinkConfig, client_id: TestClientId) -> Self {
+        let sequence = PackSequence { stream: date().0, number: 0, first: true, last: false };
         Self {
             config,
             client_id,
-            session: upstream::begin(config),
+            session: upstream::new_client(config),
             started: Instant::now(),
             sequence,
             receipt: None,
@@ -75,49 +81,51 @@ impl<'a> Exchange<'a> {
     /// Logs in on `stream`. `None`: another login mode is worth a try, on a new connection.
     pub(crate) async fn log_in(
         &mut self,
-        stream: Box<dyn Wire>,
+        stream: Box<dyn ByteStream>,
         index: usize,
         login: &Credentials,
         report: Report<'_>,
-    ) -> Result<Option<Connection>, Failure> {
-        let failure = |fault, why| Failure { step: Step::Login, fault, why };
-        let mut connection = Connection {
-            socket: Socket::new(stream),
+    ) -> Result<Option<TestConnection>, TestFailure> {
+        let failure = |fault, why| TestFailure { step: TestStep::Login, fault, why };
+        let mut connection = TestConnection {
+            socket: BufferedSocket::new(stream),
             is_lost: false,
             is_resumed: false,
             rejected_subscription: None,
         };
         let opened = self.session.open(index, login.clone(), self.now());
-        opened.map_err(|error| failure(Fault::Other, error.to_string()))?;
+        opened.map_err(|error| failure(TestFailureKind::Other, error.to_string()))?;
         let millis = self.config.connect_timeout_millis;
-        let answer = async {
+        let outcome = async {
             loop {
                 match self.next(&mut connection).await {
-                    Outcome::Welcome(terms) => {
-                        connection.is_resumed = terms.memory == SessionPresence::Kept;
-                        report(Progress::Passed(Step::Login, self.identity()));
+                    UpstreamOutcome::LoginAccepted(terms) => {
+                        connection.is_resumed = terms.session_presence == SessionPresence::Kept;
+                        report(TestProgress::Passed(TestStep::Login, self.identity()));
                     }
-                    Outcome::Remark(text) => report(Progress::Remark(text)),
-                    Outcome::FilterRefused { filter, why } => {
+                    UpstreamOutcome::Warning(text) => report(TestProgress::Warning(text)),
+                    UpstreamOutcome::FilterRejected { filter, why } => {
                         connection.rejected_subscription = Some(format!("{filter}: {why}"));
                     }
-                    Outcome::Ready => return None,
-                    Outcome::Over { cause, why } => return Some((cause, why)),
+                    UpstreamOutcome::Ready => return None,
+                    UpstreamOutcome::Over { cause, why } => return Some((cause, why)),
                     _ => {}
                 }
             }
         };
-        let answer = timeout(Duration::from_millis(millis), answer).await;
-        if answer.is_err() && self.session.abandon_login() {
+        let outcome = timeout(Duration::from_millis(millis), outcome).await;
+        if outcome.is_err() && self.session.abandon_login() {
             return Ok(None);
         }
-        match answer.map_err(|_| failure(Fault::Offline, no_answer(millis)))? {
+        match outcome.map_err(|_| failure(TestFailureKind::Offline, no_response(millis)))? {
             None => Ok(Some(connection)),
-            Some((Cause::OtherLogin, _)) => Ok(None),
-            Some((Cause::LoginRefused | Cause::Unavailable, why)) if !connection.is_lost => {
-                Err(failure(Fault::Rejected, why))
+            Some((DisconnectCause::OtherLogin, _)) => Ok(None),
+            Some((DisconnectCause::LoginRejected | DisconnectCause::Unavailable, why))
+                if !connection.is_lost =>
+            {
+                Err(failure(TestFailureKind::Rejected, why))
             }
-            Some((_, why)) => Err(failure(Fault::Other, why)),
+            Some((_, why)) => Err(failure(TestFailureKind::Other, why)),
         }
     }
 
@@ -125,17 +133,17 @@ impl<'a> Exchange<'a> {
     /// `report_topics`, and disconnects.
     pub(crate) async fn finish(
         &mut self,
-        mut connection: Connection,
+        mut connection: TestConnection,
         topic: Option<&str>,
         report_topics: &[String],
         report: Report<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), TestFailure> {
         let sending = async {
             self.send_all(&mut connection, topic, report).await?;
             // Publish a test message on each report topic, without RETAIN, so that the gateway's real reports stay.
             for (topic, tag) in report_topics.iter().zip(3..) {
-                let test = message(topic, TEST_PAYLOAD, Tag(tag));
-                self.publish(&mut connection, Step::Fleet, &test, report).await?;
+                let test = message(topic, TEST_PAYLOAD, MessageTag(tag));
+                self.publish(&mut connection, TestStep::Fleet, &test, report).await?;
             }
             Ok(())
         };
@@ -147,12 +155,12 @@ impl<'a> Exchange<'a> {
     /// Sends a pack without messages, and disconnects. A running unpacker acknowledges it and publishes nothing.
     pub(crate) async fn send_empty_pack(
         &mut self,
-        mut connection: Connection,
+        mut connection: TestConnection,
         topic: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), TestFailure> {
         let writer = Writer::new(&self.pack_head(Some(self.sequence)));
-        let pack = message(topic, &writer.finish_whole(), Tag(1));
-        let result = self.publish(&mut connection, Step::Publish, &pack, &mut |_| {}).await;
+        let pack = message(topic, &writer.finish_whole(), MessageTag(1));
+        let result = self.publish(&mut connection, TestStep::Publish, &pack, &mut |_| {}).await;
         self.disconnect(connection).await;
         result
     }
@@ -160,150 +168,180 @@ impl<'a> Exchange<'a> {
     /// Waits for a message on the subscription `topic`, and disconnects.
     pub(crate) async fn await_pack(
         &mut self,
-        mut connection: Connection,
+        mut connection: TestConnection,
         topic: &str,
-    ) -> Result<(), Failure> {
-        let failure = |fault, why| Failure { step: Step::Subscribe, fault, why };
+    ) -> Result<(), TestFailure> {
+        let failure = |fault, why| TestFailure { step: TestStep::Subscribe, fault, why };
         let millis = self.config.ack_timeout_millis.min(ARRIVAL_MILLIS_MAX);
         let arrival = async {
             connection.check_subscription()?;
             loop {
                 match self.next(&mut connection).await {
-                    Outcome::Message(_) => return Ok(()),
-                    Outcome::Over { why, .. } => return Err(failure(Fault::Other, why)),
+                    UpstreamOutcome::Message(_) => return Ok(()),
+                    UpstreamOutcome::Over { why, .. } => return Err(failure(TestFailureKind::Other, why)),
                     _ => {}
                 }
             }
         };
         let result = timeout(Duration::from_millis(millis), arrival).await;
         self.disconnect(connection).await;
-        result.map_err(|_| failure(Fault::Rejected, format!("{topic}: the test pack was not delivered")))?
+        result.map_err(|_| {
+            failure(TestFailureKind::Rejected, format!("{topic}: the test pack was not delivered"))
+        })?
     }
 
-    async fn disconnect(&mut self, mut connection: Connection) {
+    async fn disconnect(&mut self, mut connection: TestConnection) {
         // End a session that the test has created, or the bridge would not notice that its own session was lost.
-        let forget = self.client_id == ClientId::Test || !connection.is_resumed;
-        if self.session.send(&Request::Leave { forget }, self.now(), &mut connection.socket.output).is_ok() {
+        let forget = self.client_id == TestClientId::Test || !connection.is_resumed;
+        if self
+            .session
+            .send(&UpstreamRequest::Leave { forget }, self.now(), &mut connection.socket.output)
+            .is_ok()
+        {
             connection.socket.close().await;
         }
     }
 
     /// The head of the test's pack. Its own queue name keeps it out of the streams of a running bridge.
-    fn pack_head(&self, sequence: Option<Sequence>) -> Head {
-        Head { queue: format!("{}-test", self.config.name), sequence, ..Head::default() }
+    fn pack_head(&self, sequence: Option<PackSequence>) -> PackHead {
+        PackHead { queue: format!("{}-test", self.config.name), sequence, ..PackHead::default() }
     }
 
     async fn send_all(
         &mut self,
-        connection: &mut Connection,
+        connection: &mut TestConnection,
         topic: Option<&str>,
         report: Report<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), TestFailure> {
         let config = self.config;
         let plain = plain_topic(self.config, topic);
         if let Some(topic) = plain {
-            self.publish(connection, Step::Publish, &message(topic, TEST_PAYLOAD, Tag(1)), report).await?;
+            self.publish(connection, TestStep::Publish, &message(topic, TEST_PAYLOAD, MessageTag(1)), report)
+                .await?;
         }
         let Some(packs) = &config.pack else { return Ok(()) };
         let mut writer = Writer::new(&self.pack_head(packs.receipts.then_some(self.sequence)));
         let packed = topic.filter(|_| plain.is_none());
         if let Some(topic) = packed {
-            let pushed =
-                writer.push(&Item { topic, payload: TEST_PAYLOAD, qos: Qos::AtLeastOnce, ..Item::default() });
-            pushed.map_err(|why| Failure { step: Step::Pack, fault: Fault::Other, why: why.to_string() })?;
+            let pushed = writer.push(&MessageToPack {
+                topic,
+                payload: TEST_PAYLOAD,
+                qos: Qos::AtLeastOnce,
+                ..MessageToPack::default()
+            });
+            pushed.map_err(|why| TestFailure {
+                step: TestStep::Pack,
+                fault: TestFailureKind::Other,
+                why: why.to_string(),
+            })?;
         }
-        let pack = message(&packs.topic, &writer.finish_whole(), Tag(2));
-        self.publish(connection, Step::Pack, &pack, report).await?;
+        let pack = message(&packs.topic, &writer.finish_whole(), MessageTag(2));
+        self.publish(connection, TestStep::Pack, &pack, report).await?;
         if packed.is_none() {
-            report(Progress::Remark(EMPTY_PACK.to_owned()));
+            report(TestProgress::Warning(EMPTY_PACK.to_owned()));
         }
         let Some(topic) = config.receipt_topic() else { return Ok(()) };
         connection.check_subscription()?;
         self.await_receipt(connection, &topic).await?;
-        report(Progress::Passed(Step::Receipt, "an unpacker has stored the pack".to_owned()));
+        report(TestProgress::Passed(TestStep::Receipt, "an unpacker has stored the pack".to_owned()));
         Ok(())
     }
 
-    async fn await_receipt(&mut self, connection: &mut Connection, topic: &str) -> Result<(), Failure> {
-        let failure = |fault, why| Err(Failure { step: Step::Receipt, fault, why });
+    async fn await_receipt(
+        &mut self,
+        connection: &mut TestConnection,
+        topic: &str,
+    ) -> Result<(), TestFailure> {
+        let failure = |fault, why| Err(TestFailure { step: TestStep::Receipt, fault, why });
         let millis = self.config.ack_timeout_millis.min(ARRIVAL_MILLIS_MAX);
-        let answer = async {
+        let arrival = async {
             loop {
                 if let Some(outcome) = self.receipt.take() {
                     return Ok(outcome);
                 }
-                if let Outcome::Over { why, .. } = self.next(connection).await {
+                if let UpstreamOutcome::Over { why, .. } = self.next(connection).await {
                     return Err(why);
                 }
             }
         };
-        match timeout(Duration::from_millis(millis), answer).await {
-            Ok(Ok(pack::Outcome::Taken(rejected))) => rejected.first().map_or(Ok(()), |first| {
-                failure(Fault::Rejected, format!("the unpacker rejects the message: {}", first.reason))
+        match timeout(Duration::from_millis(millis), arrival).await {
+            Ok(Ok(pack::ReceiptOutcome::Taken(rejected))) => rejected.first().map_or(Ok(()), |first| {
+                failure(
+                    TestFailureKind::Rejected,
+                    format!("the unpacker rejects the message: {}", first.reason),
+                )
             }),
-            Ok(Ok(pack::Outcome::NotNow(why))) => {
-                failure(Fault::Rejected, format!("the unpacker cannot take the pack now: {why}"))
+            Ok(Ok(pack::ReceiptOutcome::NotNow(why))) => {
+                failure(TestFailureKind::Rejected, format!("the unpacker cannot take the pack now: {why}"))
             }
-            Ok(Ok(_)) => failure(Fault::Rejected, "the unpacker has not taken the pack".to_owned()),
-            Ok(Err(why)) => failure(Fault::Other, why),
-            Err(_) => failure(Fault::NoUnpacker, format!("{topic}: {}", no_answer(millis))),
+            Ok(Ok(_)) => failure(TestFailureKind::Rejected, "the unpacker has not taken the pack".to_owned()),
+            Ok(Err(why)) => failure(TestFailureKind::Other, why),
+            Err(_) => failure(TestFailureKind::NoUnpacker, format!("{topic}: {}", no_response(millis))),
         }
     }
 
     async fn publish(
         &mut self,
-        connection: &mut Connection,
-        step: Step,
+        connection: &mut TestConnection,
+        step: TestStep,
         message: &OutMessage,
         report: Report<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), TestFailure> {
         let topic = &message.topic;
-        let failure = |fault, why| Failure { step, fault, why: format!("{topic}: {why}") };
-        let sent =
-            self.session.send(&Request::Send(message.clone()), self.now(), &mut connection.socket.output);
-        sent.map_err(|error| failure(Fault::Other, error.to_string()))?;
+        let failure = |fault, why| TestFailure { step, fault, why: format!("{topic}: {why}") };
+        let sent = self.session.send(
+            &UpstreamRequest::Send(message.clone()),
+            self.now(),
+            &mut connection.socket.output,
+        );
+        sent.map_err(|error| failure(TestFailureKind::Other, error.to_string()))?;
         let millis = self.config.ack_timeout_millis;
         // Require a subscriber only for a pack without receipts: an unpacker that a rule of the central broker
         // feeds has no subscription.
-        let needs_subscriber = step == Step::Pack && self.config.receipt_topic().is_none();
-        let answer = async {
+        let needs_subscriber = step == TestStep::Pack && self.config.receipt_topic().is_none();
+        let outcome = async {
             loop {
                 match self.next(connection).await {
-                    Outcome::Unrouted(_) if needs_subscriber => {
-                        return Err(failure(Fault::NoUnpacker, "nobody subscribes to it".to_owned()));
+                    UpstreamOutcome::Unrouted(_) if needs_subscriber => {
+                        return Err(failure(
+                            TestFailureKind::NoUnpacker,
+                            "nobody subscribes to it".to_owned(),
+                        ));
                     }
-                    Outcome::Acknowledged(_) | Outcome::Unrouted(_) => return Ok(()),
-                    Outcome::Refused { how, why, .. } => {
-                        return Err(failure(fault_of_refusal(how, self.config.kind), why));
+                    UpstreamOutcome::Acknowledged(_) | UpstreamOutcome::Unrouted(_) => return Ok(()),
+                    UpstreamOutcome::Rejected { how, why, .. } => {
+                        return Err(failure(fault_of_rejection(how, self.config.kind), why));
                     }
-                    Outcome::Over { cause, why, .. } => {
+                    UpstreamOutcome::Over { cause, why, .. } => {
                         return Err(failure(fault_of_close(cause, self.config.kind), why));
                     }
-                    Outcome::Remark(text) => report(Progress::Remark(text)),
+                    UpstreamOutcome::Warning(text) => report(TestProgress::Warning(text)),
                     _ => {}
                 }
             }
         };
-        let answer = timeout(Duration::from_millis(millis), answer).await;
-        answer.map_err(|_| failure(Fault::Other, no_answer(millis)))??;
-        report(Progress::Passed(step, format!("{topic} acknowledged")));
-        while let Some(Outcome::Remark(text)) = self.receive(connection) {
-            report(Progress::Remark(text));
+        let outcome = timeout(Duration::from_millis(millis), outcome).await;
+        outcome.map_err(|_| failure(TestFailureKind::Other, no_response(millis)))??;
+        report(TestProgress::Passed(step, format!("{topic} acknowledged")));
+        while let Some(UpstreamOutcome::Warning(text)) = self.receive(connection) {
+            report(TestProgress::Warning(text));
         }
         Ok(())
     }
 
     /// Writes what is pending, and reads until the central broker has said something.
-    async fn next(&mut self, connection: &mut Connection) -> Outcome {
+    async fn next(&mut self, connection: &mut TestConnection) -> UpstreamOutcome {
         loop {
             let outcome = self.receive(connection);
             self.session.take_output(&mut connection.socket.output);
             match outcome {
                 Some(outcome) => return outcome,
-                None if connection.is_lost => return Outcome::over(Cause::Closed, "the connection ended"),
+                None if connection.is_lost => {
+                    return UpstreamOutcome::over(DisconnectCause::Closed, "the connection ended");
+                }
                 None => {}
             }
-            if let Turn::Lost(why) = connection.socket.turn(true).await {
+            if let SocketEvent::Lost(why) = connection.socket.turn(true).await {
                 connection.is_lost = true;
                 self.session.lost(why, self.now());
             }
@@ -311,9 +349,9 @@ impl<'a> Exchange<'a> {
     }
 
     /// Decodes the next outcome. Keeps the receipt of the test's pack, which may come before its PUBACK.
-    fn receive(&mut self, connection: &mut Connection) -> Option<Outcome> {
+    fn receive(&mut self, connection: &mut TestConnection) -> Option<UpstreamOutcome> {
         let outcome = self.session.receive(&mut connection.socket.input, self.now())?;
-        if let Outcome::Message(message) = &outcome
+        if let UpstreamOutcome::Message(message) = &outcome
             && let Some(receipt) = Receipt::decode(&message.payload)
             && receipt.stream == self.sequence.stream
         {
@@ -336,25 +374,35 @@ impl<'a> Exchange<'a> {
 
 /// Whether a missing right can be why a broker of this `kind` has rejected the test message. NATS always says
 /// so. Other brokers may give a vague error instead.
-fn fault_of_refusal(how: Refused, kind: Kind) -> Fault {
+fn fault_of_rejection(how: MessageRejection, kind: ProtocolKind) -> TestFailureKind {
     match how {
-        Refused::Denied => Fault::Rejected,
-        Refused::Perhaps if kind != Kind::Nats => Fault::Rejected,
-        Refused::Perhaps | Refused::ForGood | Refused::TooLarge | Refused::TooMuch => Fault::NotAccepted,
+        MessageRejection::Denied => TestFailureKind::Rejected,
+        MessageRejection::Unspecified if kind != ProtocolKind::Nats => TestFailureKind::Rejected,
+        MessageRejection::Unspecified
+        | MessageRejection::Permanent
+        | MessageRejection::TooLarge
+        | MessageRejection::QuotaExceeded => TestFailureKind::NotAccepted,
     }
 }
 
 /// The same for the end of the connection. Some brokers, such as RabbitMQ, report a missing right that way.
-fn fault_of_close(cause: Cause, kind: Kind) -> Fault {
-    let may_be_denial = matches!(cause, Cause::Closed | Cause::MessageRefused | Cause::Dismissed);
-    if may_be_denial && kind != Kind::Nats { Fault::Rejected } else { Fault::NotAccepted }
+fn fault_of_close(cause: DisconnectCause, kind: ProtocolKind) -> TestFailureKind {
+    let may_be_denial = matches!(
+        cause,
+        DisconnectCause::Closed | DisconnectCause::MessageRejected | DisconnectCause::Dismissed
+    );
+    if may_be_denial && kind != ProtocolKind::Nats {
+        TestFailureKind::Rejected
+    } else {
+        TestFailureKind::NotAccepted
+    }
 }
 
-fn message(topic: &str, payload: &[u8], tag: Tag) -> OutMessage {
+fn message(topic: &str, payload: &[u8], tag: MessageTag) -> OutMessage {
     let head = MessageHead { qos: Qos::AtLeastOnce, published: date(), ..MessageHead::default() };
     OutMessage {
         tag: Some(tag),
-        stamps: Stamps::default(),
+        stamps: MessageStamps::default(),
         duplicate: false,
         retain: false,
         topic: topic.to_owned(),
@@ -369,21 +417,26 @@ mod tests {
 
     #[test]
     fn a_limit_of_the_central_broker_is_not_taken_for_a_missing_right() {
-        for kind in [Kind::Mqtt, Kind::Stomp, Kind::Nats] {
-            assert_eq!(fault_of_refusal(Refused::TooLarge, kind), Fault::NotAccepted);
-            assert_eq!(fault_of_refusal(Refused::TooMuch, kind), Fault::NotAccepted);
-            assert_eq!(fault_of_close(Cause::TooMuch, kind), Fault::NotAccepted);
-            assert_eq!(fault_of_refusal(Refused::Denied, kind), Fault::Rejected);
+        for kind in [ProtocolKind::Mqtt, ProtocolKind::Stomp, ProtocolKind::Nats] {
+            assert_eq!(fault_of_rejection(MessageRejection::TooLarge, kind), TestFailureKind::NotAccepted);
+            assert_eq!(
+                fault_of_rejection(MessageRejection::QuotaExceeded, kind),
+                TestFailureKind::NotAccepted
+            );
+            assert_eq!(fault_of_close(DisconnectCause::QuotaExceeded, kind), TestFailureKind::NotAccepted);
+            assert_eq!(fault_of_rejection(MessageRejection::Denied, kind), TestFailureKind::Rejected);
         }
     }
 
     #[test]
     fn a_vague_answer_may_be_a_missing_right_except_from_nats() {
-        for (kind, fault) in
-            [(Kind::Mqtt, Fault::Rejected), (Kind::Stomp, Fault::Rejected), (Kind::Nats, Fault::NotAccepted)]
-        {
-            assert_eq!(fault_of_refusal(Refused::Perhaps, kind), fault);
-            assert_eq!(fault_of_close(Cause::Closed, kind), fault);
+        for (kind, fault) in [
+            (ProtocolKind::Mqtt, TestFailureKind::Rejected),
+            (ProtocolKind::Stomp, TestFailureKind::Rejected),
+            (ProtocolKind::Nats, TestFailureKind::NotAccepted),
+        ] {
+            assert_eq!(fault_of_rejection(MessageRejection::Unspecified, kind), fault);
+            assert_eq!(fault_of_close(DisconnectCause::Closed, kind), fault);
         }
     }
 }

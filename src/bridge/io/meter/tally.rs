@@ -35,7 +35,7 @@ const SYN_SECONDS: [u64; 11] = [0, 1, 2, 3, 4, 5, 7, 11, 19, 35, 67];
 
 /// The count of one connection.
 #[derive(Clone, Debug)]
-pub struct Tally {
+pub struct ConnectionTally {
     ip_header_bytes: u64,
     /// The IP and TCP headers of one segment, with the options that each segment has.
     header_bytes: u64,
@@ -49,7 +49,7 @@ pub struct Tally {
     counters: TcpCounters,
 }
 
-impl Tally {
+impl ConnectionTally {
     /// The tally of a connection that has not sent its SYN yet.
     pub fn new(is_ipv4: bool) -> Self {
         let ip_header_bytes = if is_ipv4 { IPV4_HEADER_BYTES } else { IPV6_HEADER_BYTES };
@@ -81,13 +81,13 @@ impl Tally {
     }
 
     /// Counts a TCP handshake that a reset or an ICMP error has ended after `elapsed`.
-    pub fn handle_refused(&mut self, elapsed: Duration) {
+    pub fn handle_rejected(&mut self, elapsed: Duration) {
         let received = self.ip_header_bytes + ICMP_HEADER_BYTES + self.syn_bytes();
         self.crossed = WireBytes { sent: syns_within(elapsed) * self.syn_bytes(), received };
     }
 
     /// Counts a TCP handshake that is abandoned without a response after `elapsed`.
-    pub fn handle_unanswered(&mut self, elapsed: Duration, counters: Option<&TcpCounters>) {
+    pub fn handle_no_response(&mut self, elapsed: Duration, counters: Option<&TcpCounters>) {
         let syns = counters.map_or(syns_within(elapsed), |counters| counters.segments_out);
         self.crossed.sent = syns * self.syn_bytes();
     }
@@ -189,7 +189,7 @@ mod tests {
     };
 
     fn total(is_ipv4: bool, counters: TcpCounters) -> (u64, u64) {
-        let mut tally = Tally::new(is_ipv4);
+        let mut tally = ConnectionTally::new(is_ipv4);
         tally.handle_reading(&counters);
         (tally.total().sent, tally.total().received)
     }
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn without_readings_the_count_errs_upward() {
-        let mut tally = Tally::new(true);
+        let mut tally = ConnectionTally::new(true);
         tally.handle_connected(Duration::ZERO);
         for _ in 0..100 {
             tally.handle_written(2);
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn syns_that_were_repeated_are_no_sign_of_loss() {
-        let mut tally = Tally::new(true);
+        let mut tally = ConnectionTally::new(true);
         tally.handle_connected(Duration::from_millis(3500));
         tally.handle_reading(&TcpCounters { retransmitted: 3, ..PINGS });
         assert_eq!(tally.total().received, total(true, PINGS).1);
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn bytes_in_the_kernels_buffers_count_once_and_not_at_all_if_they_are_discarded() {
-        let mut tally = Tally::new(true);
+        let mut tally = ConnectionTally::new(true);
         tally.handle_reading(&TcpCounters { unsent_bytes: 1000, unread_bytes: 200, ..PINGS });
         tally.handle_read(200);
         let (sent, received) = total(true, PINGS);
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn the_count_goes_on_when_the_kernels_counter_of_segments_wraps_around() {
-        let mut tally = Tally::new(true);
+        let mut tally = ConnectionTally::new(true);
         tally.handle_reading(&TcpCounters { segments_out: u32::MAX.into(), ..PINGS });
         let before = tally.total().sent;
         tally.handle_reading(&TcpCounters { segments_out: 9, ..PINGS });
@@ -252,10 +252,10 @@ mod tests {
 
     #[test]
     fn syns_that_nobody_answers_count() {
-        let mut tally = Tally::new(true);
-        tally.handle_unanswered(Duration::from_secs(10), None);
+        let mut tally = ConnectionTally::new(true);
+        tally.handle_no_response(Duration::from_secs(10), None);
         assert_eq!(tally.total(), WireBytes { sent: 7 * 60, received: 0 });
-        tally.handle_unanswered(Duration::from_secs(10), Some(&TcpCounters { segments_out: 4, ..PINGS }));
+        tally.handle_no_response(Duration::from_secs(10), Some(&TcpCounters { segments_out: 4, ..PINGS }));
         assert_eq!(tally.total(), WireBytes { sent: 4 * 60, received: 0 });
     }
 }

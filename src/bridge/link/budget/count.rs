@@ -1,17 +1,17 @@
 //! The data usage of one budget period, as the local broker stores it in the bridge's saved state.
 
 use serde::{Deserialize, Serialize};
-use tidegate_model::link::alarms::AlarmPublishers;
+use tidegate_model::bridge::alarms::AlarmPublishers;
 use tidegate_model::{Calendar, Wall};
 
 use super::WireBytes;
-use super::period::{Missed, Period};
+use super::period::{BudgetPeriod, MissedPeriod};
 
 /// A bridge's data usage in the current period. The names of the fields are those of the stored JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Count {
-    pub period: Period,
+pub(super) struct PeriodUsage {
+    pub period: BudgetPeriod,
     /// The budget period's age when `saved` was last brought up to date.
     pub age_millis: u64,
     /// The current day, in days since 1970.
@@ -41,22 +41,22 @@ pub(super) struct Count {
     #[serde(skip_serializing_if = "AlarmPublishers::is_empty")]
     pub alarm_publishers: AlarmPublishers,
     #[serde(skip_serializing_if = "Option::is_none")]
-    previous: Option<Previous>,
+    previous: Option<PreviousPeriodUsage>,
 }
 
 /// The data usage of the previous budget period. It is kept in case a wrong date has ended that period early.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Previous {
-    missed: Missed,
+struct PreviousPeriodUsage {
+    missed: MissedPeriod,
     bytes: u64,
     received: u64,
     high: u64,
     granted: u64,
 }
 
-impl Count {
-    pub(super) fn new(period: Period) -> Self {
+impl PeriodUsage {
+    pub(super) fn new(period: BudgetPeriod) -> Self {
         Self { period, ..Self::default() }
     }
 
@@ -89,7 +89,7 @@ impl Count {
         }
         let Some(period) = self.period.next(calendar, now) else { return false };
         let missed = self.period.missed(age_millis, calendar, now);
-        let previous = missed.map(|missed| Previous { missed, bytes, received, high, granted });
+        let previous = missed.map(|missed| PreviousPeriodUsage { missed, bytes, received, high, granted });
         *self = Self { period, previous, ..blank };
         true
     }

@@ -13,21 +13,21 @@ pub(super) const RESERVED_BYTES_MIN: u64 = 4_000;
 const RESERVED_BYTES_MAX: u64 = 16_000_000;
 /// The data usage on disk is overstated, in case of a power cut, by at most the budget divided by this. A
 /// usage that exceeds the budget takes the budget's place.
-const RESERVED_PART_MAX: u64 = 1_000;
+const RESERVED_MAX_DIVISOR: u64 = 1_000;
 /// The largest factor by which the safety margin in the stored data usage grows from one write to the next.
 const RESERVED_GROWTH_MAX: u64 = 16;
 
 /// The safety margin that was added to the data usage when it was last stored, so that a power cut leaves no
 /// bytes uncounted. `used` is always the real usage of the budget period, estimates included.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Reservation {
+pub(super) struct UsageReservation {
     at: Wall,
     used: u64,
     /// The bytes by which the stored data usage exceeded the real one when it was written.
     bytes: u64,
 }
 
-impl Reservation {
+impl UsageReservation {
     pub(super) fn new(used: u64, bytes: u64, at: Wall) -> Self {
         Self { at, used, bytes }
     }
@@ -57,7 +57,7 @@ impl Reservation {
             return None;
         }
         let hourly = used_since.saturating_mul(HOUR_MILLIS) / millis.max(1);
-        let most = (budget_bytes.max(used) / RESERVED_PART_MAX).min(self.bytes * RESERVED_GROWTH_MAX);
+        let most = (budget_bytes.max(used) / RESERVED_MAX_DIVISOR).min(self.bytes * RESERVED_GROWTH_MAX);
         Some(hourly.min(most).clamp(RESERVED_BYTES_MIN, RESERVED_BYTES_MAX))
     }
 }

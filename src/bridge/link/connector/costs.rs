@@ -12,7 +12,7 @@ const FIRST_MINUTE: Duration = Duration::from_secs(60);
 
 /// The bytes since the last payment.
 #[derive(Debug, Default)]
-pub(super) struct Costs {
+pub(super) struct ConnectionCosts {
     attempt_bytes: u64,
     first_minute_bytes: u64,
     /// An estimate.
@@ -21,7 +21,7 @@ pub(super) struct Costs {
     usual_waste: u64,
 }
 
-impl Costs {
+impl ConnectionCosts {
     /// Counts bytes of lookups, TCP and handshakes.
     pub(super) fn count_attempt(&mut self, bytes: u64) {
         self.attempt_bytes += bytes;
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn waste_is_paid_from_its_second_time_on_and_messages_and_later_bytes_never() {
-        let mut costs = Costs::default();
+        let mut costs = ConnectionCosts::default();
         for paid in [6_000, 56_000] {
             costs.count_attempt(6_000);
             costs.count_message(9_000);

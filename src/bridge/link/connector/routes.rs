@@ -3,15 +3,15 @@
 use tidegate_model::Mono;
 
 use super::Connector;
-use crate::config::kind::Kind;
+use crate::config::kind::ProtocolKind;
 use crate::status::LinkState;
 use crate::targets::{Failback, ReturnStep};
 
 /// A connection that is left for an unmetered route.
 #[derive(Debug)]
-pub(super) struct Move {
+pub(super) struct MoveToUnmetered {
     /// Awaits the central broker's last messages, as a failback does. `None`: none are awaited.
-    parting: Option<Failback>,
+    drain: Option<Failback>,
 }
 
 impl Connector {
@@ -46,36 +46,37 @@ impl Connector {
     }
 
     /// Makes the link reconnect once nothing is in flight in either direction.
-    pub(in crate::link) fn begin_move(&mut self, kind: Kind, now: Mono) {
+    pub(in crate::link) fn begin_move(&mut self, kind: ProtocolKind, now: Mono) {
         self.begin_renewal();
         // Wait for the broker's last incoming messages only with MQTT, since the other protocols receive none.
-        self.moving = Some(Move { parting: (kind == Kind::Mqtt).then(|| Failback::draining(now)) });
+        self.moving =
+            Some(MoveToUnmetered { drain: (kind == ProtocolKind::Mqtt).then(|| Failback::draining(now)) });
     }
 
     /// The next step before the link reconnects to the same address. Only a move has any before
     /// [`ReturnStep::Go`]. `is_drained`: all incoming messages are stored and acknowledged.
-    pub(in crate::link) fn part(&mut self, is_drained: bool, now: Mono) -> ReturnStep {
+    pub(in crate::link) fn next_return_step(&mut self, is_drained: bool, now: Mono) -> ReturnStep {
         match &mut self.moving {
-            Some(Move { parting: Some(parting) }) => parting.part(is_drained, true, now),
+            Some(MoveToUnmetered { drain: Some(drain) }) => drain.next_return_step(is_drained, true, now),
             _ => ReturnStep::Go { forget: false },
         }
     }
 }
 
-impl Move {
+impl MoveToUnmetered {
     pub(super) fn on_pong(&mut self, is_drained: bool) {
-        if let Some(parting) = &mut self.parting {
-            parting.handle_pong(is_drained);
+        if let Some(drain) = &mut self.drain {
+            drain.handle_pong(is_drained);
         }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Mono> {
-        self.parting.as_ref()?.next_deadline()
+        self.drain.as_ref()?.next_deadline()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Mono) {
         if self.next_deadline().is_some_and(|at| at <= now) {
-            self.parting = None;
+            self.drain = None;
         }
     }
 }

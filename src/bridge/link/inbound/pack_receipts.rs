@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use tidegate_model::{Message, Mono, pack};
 
 use crate::config::rules::RuleSet;
-use crate::requests::{OutMessage, Stamps};
+use crate::requests::{MessageStamps, OutMessage};
 
 const WAITING_BYTES_MAX: usize = 1 << 20;
 /// The number of receipts that suggests a rate limit, if the connection ends within [`BURST_MILLIS`] of the
@@ -29,7 +29,7 @@ const NARROW_MILLIS: u64 = 10_000;
 
 /// The unpacker's receipts that wait to be sent to the central broker, paced to stay below its rate limit.
 #[derive(Debug, Default)]
-pub(super) struct PackReceipts {
+pub(super) struct OutgoingPackReceipts {
     waiting: VecDeque<Message>,
     bytes: usize,
     /// When the first receipt of this connection was sent, and how many have been sent.
@@ -41,7 +41,7 @@ pub(super) struct PackReceipts {
     due_at: Option<Mono>,
 }
 
-impl PackReceipts {
+impl OutgoingPackReceipts {
     pub(super) fn push(&mut self, receipt: Message) {
         if self.bytes < WAITING_BYTES_MAX {
             self.bytes += receipt.memory();
@@ -102,7 +102,7 @@ impl PackReceipts {
             if let Some(topic) = remote_topic(rules, message.topic()) {
                 return Some(OutMessage {
                     tag: None,
-                    stamps: Stamps { omits_path: true, ..Stamps::default() },
+                    stamps: MessageStamps { omits_path: true, ..MessageStamps::default() },
                     duplicate: false,
                     retain: false,
                     topic,
@@ -143,7 +143,7 @@ mod tests {
             ..Rule::default()
         };
         let rules = RuleSet::new(Direction::In, &[rule("cmd/#", "", "a/"), rule("+/pack", "sites/", "eu/")]);
-        let mut receipts = PackReceipts::default();
+        let mut receipts = OutgoingPackReceipts::default();
         let receipt = Message::new("sites/17/pack/receipt", &[0; 1024], MessageHead::default());
         for _ in 0..2000 {
             receipts.push(receipt.clone());
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn receipts_slow_down_until_a_broker_that_disconnects_above_ten_a_second_takes_them() {
         let rules = RuleSet::new(Direction::In, &[Rule { filter: "+/pack".into(), ..Rule::default() }]);
-        let mut receipts = PackReceipts::default();
+        let mut receipts = OutgoingPackReceipts::default();
         let mut now = Mono(0);
         let first_seconds = [(); 4].map(|()| {
             for _ in 0..100 {

@@ -5,10 +5,10 @@
 //! new route ends the pause between attempts, if the last one cost nothing or used another interface.
 //!
 //! After a change the connection is *suspect* until the central broker is heard. Its end then says nothing about
-//! that broker, a message or the ping interval. [`MoveTest`] decides when a working connection is left for an
+//! that broker, a message or the ping interval. [`RouteTestSchedule`] decides when a working connection is left for an
 //! unmetered route.
 //!
-//! A driver that knows no routes never calls [`update`](Network::update), and the link then knows no interface.
+//! A driver that knows no routes never calls [`update`](RouteTracker::update), and the link then knows no interface.
 
 mod move_test;
 
@@ -18,11 +18,11 @@ use tidegate_model::Mono;
 
 use crate::config::LinkConfig;
 use crate::status::LinkSnapshot;
-use move_test::MoveTest;
+use move_test::RouteTestSchedule;
 
 /// The interfaces by which the packets of a link leave, by their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Routes {
+pub struct RouteInterfaces {
     /// That of the open connection. `None`: it has no route, or its address is gone.
     pub current: Option<String>,
     /// That of a new connection to the same peer. `None`: there is no route.
@@ -40,9 +40,9 @@ pub(super) enum PathChange {
 
 /// The routes of one link.
 #[derive(Debug)]
-pub(super) struct Network {
+pub(super) struct RouteTracker {
     config: Arc<LinkConfig>,
-    routes: Routes,
+    routes: RouteInterfaces,
     is_open: bool,
     is_suspect: bool,
     /// The interface that the latest attempt, or its connection, was last known to use.
@@ -51,20 +51,20 @@ pub(super) struct Network {
     used_bytes: u64,
     /// Whether a route has appeared since the latest attempt began.
     has_new_route: bool,
-    move_test: MoveTest,
+    move_test: RouteTestSchedule,
 }
 
-impl Network {
+impl RouteTracker {
     pub(super) fn new(config: Arc<LinkConfig>) -> Self {
         Self {
             config,
-            routes: Routes::default(),
+            routes: RouteInterfaces::default(),
             is_open: false,
             is_suspect: false,
             used: None,
             used_bytes: 0,
             has_new_route: false,
-            move_test: MoveTest::default(),
+            move_test: RouteTestSchedule::default(),
         }
     }
 
@@ -99,7 +99,12 @@ impl Network {
     }
 
     /// Takes the present routes. `is_new_peer`: they are the first for this peer, so a difference is no change.
-    pub(super) fn update(&mut self, routes: Routes, is_new_peer: bool, now: Mono) -> Option<PathChange> {
+    pub(super) fn update(
+        &mut self,
+        routes: RouteInterfaces,
+        is_new_peer: bool,
+        now: Mono,
+    ) -> Option<PathChange> {
         if routes.next != self.routes.next {
             self.has_new_route = routes.next.is_some() && !is_new_peer;
             let may_move = self.is_free(routes.next.as_deref()) && self.config.interface.is_none();

@@ -13,7 +13,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// The schedule of the tests of one unmetered route.
 #[derive(Debug, Default)]
-pub(super) struct MoveTest {
+pub(super) struct RouteTestSchedule {
     /// When the route has lasted long enough. `None`: there is no such route.
     stable_at: Option<Mono>,
     paused_until: Mono,
@@ -21,7 +21,7 @@ pub(super) struct MoveTest {
     is_running: bool,
 }
 
-impl MoveTest {
+impl RouteTestSchedule {
     /// Begins anew, because a new connection would take another route. `is_wanted`: the link may move there.
     pub(super) fn on_route(&mut self, is_wanted: bool, now: Mono) {
         *self =

@@ -3,7 +3,7 @@
 /// An event of a link that the driver writes to the log. One that can recur with each message is a
 /// [`MessageNotice`](super::MessageNotice).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum LinkNotice {
     /// The bridge is connected, and messages can flow.
     Up,
     /// The bridge has switched to another address.
@@ -25,16 +25,16 @@ pub enum Notice {
     /// Connections end so early that a second client with the same client ID is suspected.
     Alarm,
     /// The central broker rejected a filter.
-    FilterRefused {
+    FilterRejected {
         /// The filter, as the central broker got it.
         filter: String,
         /// The reason that the central broker gave.
         why: String,
     },
     /// A sentence for operators about the central broker or the budget.
-    Remark(String),
+    Warning(String),
     /// The local broker rejected a filter.
-    LocalFilterRefused {
+    LocalFilterRejected {
         /// The local topic filter of an `out` rule.
         filter: String,
     },

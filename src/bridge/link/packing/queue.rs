@@ -19,11 +19,11 @@ use super::TRY_BYTES;
 use crate::config::pack::{QOS0_BYTES_MAX, QOS0_MESSAGES_MAX};
 use crate::link::age_limit::AgeLimit;
 use crate::link::outbox::LinkOutbox;
-use crate::requests::Tag;
+use crate::requests::MessageTag;
 
 /// A message that leaves in a pack.
 #[derive(Debug)]
-pub(super) struct Member {
+pub(super) struct PackMember {
     /// The ID by which the local broker settles the message. `None`: a QoS 0 message that is only in memory.
     pub delivery: Option<DeliveryId>,
     /// The ID by which the unpacker recognizes a duplicate.
@@ -47,7 +47,7 @@ pub(super) struct Member {
     pub whole: Option<Box<(Message, u32)>>,
 }
 
-impl Member {
+impl PackMember {
     /// Whether the message has reached the age limit of its queue before any part of it was sent.
     #[inline]
     pub(super) fn is_too_old(&self, priority: Priority, age_limit: &AgeLimit, now: Wall) -> bool {
@@ -67,7 +67,7 @@ impl Member {
 /// A pack in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SentPack {
-    pub tag: Tag,
+    pub tag: MessageTag,
     /// The size of the pack's payload.
     pub bytes: usize,
     /// The number of messages that this pack completes: whole ones, or one whose final piece it carries.
@@ -88,7 +88,7 @@ pub(super) struct SentPack {
 /// The messages of one priority that leave in packs (its members), and their packs in flight.
 #[derive(Debug, Default)]
 pub(super) struct PackQueue {
-    members: VecDeque<Member>,
+    members: VecDeque<PackMember>,
     sent: VecDeque<SentPack>,
     /// How many messages at the front of `members` are completely sent, in packs that are still in flight.
     sent_members: usize,
@@ -124,7 +124,7 @@ pub(super) struct PackQueue {
 }
 
 impl PackQueue {
-    pub(super) fn push(&mut self, member: Member) {
+    pub(super) fn push(&mut self, member: PackMember) {
         let bytes = member.message.size() as usize;
         self.unsent_bytes += bytes;
         if member.delivery.is_none() {
@@ -136,8 +136,8 @@ impl PackQueue {
 
     /// Whether the QoS 0 messages that are only in memory use less than 1/`part` of their limits, in number
     /// and in bytes.
-    pub(super) fn is_unqueued_below(&self, part: usize) -> bool {
-        self.unqueued_messages < QOS0_MESSAGES_MAX / part && self.unqueued_bytes < QOS0_BYTES_MAX / part
+    pub(super) fn is_qos0_below_fraction(&self, divisor: usize) -> bool {
+        self.unqueued_messages < QOS0_MESSAGES_MAX / divisor && self.unqueued_bytes < QOS0_BYTES_MAX / divisor
     }
 
     pub(super) fn len(&self) -> usize {
@@ -157,16 +157,16 @@ impl PackQueue {
         self.members.iter().map(|member| &member.message)
     }
 
-    pub(super) fn members_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Member> {
+    pub(super) fn members_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut PackMember> {
         self.members.iter_mut()
     }
 
     /// The unsent message at `index`, where 0 is the next to be packed.
-    pub(super) fn unsent(&self, index: usize) -> Option<&Member> {
+    pub(super) fn unsent(&self, index: usize) -> Option<&PackMember> {
         self.members.get(self.sent_members + index)
     }
 
-    pub(super) fn next_mut(&mut self) -> Option<&mut Member> {
+    pub(super) fn next_mut(&mut self) -> Option<&mut PackMember> {
         self.members.get_mut(self.sent_members)
     }
 
@@ -181,7 +181,7 @@ impl PackQueue {
     }
 
     /// Removes the unsent message at `index`.
-    pub(super) fn remove_unsent(&mut self, index: usize) -> Option<Member> {
+    pub(super) fn remove_unsent(&mut self, index: usize) -> Option<PackMember> {
         let member = self.members.remove(self.sent_members + index)?;
         self.unsent_bytes -= member.message.size() as usize;
         self.forget(&member);
@@ -212,13 +212,13 @@ impl PackQueue {
     }
 
     /// The messages that the most recently sent pack carries whole, or completes with their final piece.
-    pub(super) fn last_sent_mut(&mut self) -> impl Iterator<Item = &mut Member> {
+    pub(super) fn last_sent_mut(&mut self) -> impl Iterator<Item = &mut PackMember> {
         let messages = self.sent.back().map_or(0, |last| last.messages);
         self.members.range_mut(self.sent_members - messages..self.sent_members)
     }
 
     /// Brings the deadline for sending each unsent message forward to `latest`, unless it is earlier already.
-    pub(super) fn hasten(&mut self, latest: Mono) {
+    pub(super) fn advance_deadlines(&mut self, latest: Mono) {
         let later =
             self.members.range_mut(self.sent_members..).rev().take_while(|member| member.latest > latest);
         for member in later {
@@ -228,7 +228,7 @@ impl PackQueue {
 
     /// Records the PUBACK of a pack that now waits for its receipt. Returns its index among the packs in
     /// flight, or `None` if it is no longer in flight.
-    pub(super) fn accept(&mut self, tag: Tag, now: Mono) -> Option<usize> {
+    pub(super) fn accept(&mut self, tag: MessageTag, now: Mono) -> Option<usize> {
         let place = self.sent.iter().position(|pack| pack.tag == tag)?;
         self.sent[place].accepted_at = Some(now);
         Some(place)
@@ -240,7 +240,7 @@ impl PackQueue {
     }
 
     /// Marks a pack as confirmed, and returns its size in bytes. `None`: the pack is no longer in flight.
-    pub(super) fn acknowledge(&mut self, tag: Tag, is_unrouted: bool) -> Option<usize> {
+    pub(super) fn acknowledge(&mut self, tag: MessageTag, is_unrouted: bool) -> Option<usize> {
         let pack = self.sent.iter_mut().find(|pack| pack.tag == tag)?;
         pack.is_acknowledged = true;
         pack.is_unrouted = is_unrouted;
@@ -249,7 +249,7 @@ impl PackQueue {
 
     /// Removes the oldest message if its pack and all earlier packs are confirmed. The flag says whether the
     /// message, or a piece of it, had no subscriber.
-    pub(super) fn take_settled(&mut self, now: Mono) -> Option<(Member, bool)> {
+    pub(super) fn take_settled(&mut self, now: Mono) -> Option<(PackMember, bool)> {
         loop {
             let first = self.sent.front_mut().filter(|first| first.is_acknowledged)?;
             let is_unrouted = first.is_unrouted || (self.settled_offset > 0 && self.lacks_piece);
@@ -276,7 +276,7 @@ impl PackQueue {
 
     /// Gives up the pack `tag` and all later ones, so that their messages are packed anew. Returns that
     /// pack's size in bytes, or `None` if it is no longer in flight.
-    pub(super) fn recall(&mut self, tag: Tag) -> Option<usize> {
+    pub(super) fn recall(&mut self, tag: MessageTag) -> Option<usize> {
         let index = self.sent.iter().position(|pack| pack.tag == tag)?;
         let bytes = self.sent[index].bytes;
         self.recall_from(index);
@@ -327,7 +327,7 @@ impl PackQueue {
     }
 
     /// Removes the QoS 0 messages that are only in memory. No pack may be in flight.
-    pub(super) fn take_unqueued(&mut self) -> Vec<Member> {
+    pub(super) fn take_unqueued(&mut self) -> Vec<PackMember> {
         debug_assert!(self.sent.is_empty() && self.sent_members == 0, "I6: all packs are recalled first");
         let mut taken = Vec::new();
         let mut index = 0;
@@ -342,7 +342,7 @@ impl PackQueue {
         taken
     }
 
-    fn forget(&mut self, member: &Member) {
+    fn forget(&mut self, member: &PackMember) {
         if member.delivery.is_none() {
             self.unqueued_messages -= 1;
             self.unqueued_bytes -= member.message.size() as usize;

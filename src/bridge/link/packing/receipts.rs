@@ -6,16 +6,16 @@
 //! A large message for which the unpacker has no room stays queued, and costs about twice its size. Later
 //! attempts repeat only a small last piece of it.
 
-use tidegate_model::link::placement::fnv;
-use tidegate_model::pack::{self, Outcome, Receipt, Rejected};
+use tidegate_model::bridge::placement::fnv;
+use tidegate_model::pack::{self, Receipt, ReceiptOutcome, RejectedMessages};
 use tidegate_model::status::ReceiptStatus;
 use tidegate_model::{DeliveryId, Message, Mono, Priority};
 
-use super::queue::{Member, PackQueue};
-use super::stream::Stream;
-use crate::link::Notice;
+use super::queue::{PackMember, PackQueue};
+use super::stream::PackStream;
+use crate::link::LinkNotice;
 use crate::link::outbox::LinkOutbox;
-use crate::requests::Tag;
+use crate::requests::MessageTag;
 
 const NOT_CONFIRMED: &str = "no receipt confirms the packs, so their messages stay queued. The unpacker must run, \
                              and the central ACL must allow the pack topic and its receipt topic. \
@@ -27,7 +27,7 @@ type Queues = [PackQueue; Priority::ALL.len()];
 
 /// The results of an unpacker's receipt that the link must act on, such as the messages that it rejects.
 #[derive(Debug, Default)]
-pub(in crate::link) struct Confirmed {
+pub(in crate::link) struct ReceiptEffects {
     /// The messages with RETAIN that the unpacker has stored.
     pub retained: Vec<Message>,
     /// The messages that the unpacker rejects for good, each with the reason.
@@ -40,26 +40,26 @@ pub(in crate::link) struct Confirmed {
 
 /// Matches the unpackers' receipts to one link's packs in flight, and detects overdue receipts.
 #[derive(Debug)]
-pub(super) struct Receipts {
+pub(super) struct ReceiptTracker {
     topic: String,
     /// For each priority, the numbering of its packs and the timeout for their receipts.
-    streams: [Stream; Priority::ALL.len()],
+    streams: [PackStream; Priority::ALL.len()],
     /// Each priority's wait for a receipt, from a PUBACK until a pack is confirmed.
-    waits: [Option<Wait>; Priority::ALL.len()],
+    waits: [Option<ReceiptWait>; Priority::ALL.len()],
     /// When the last receipt came.
     heard_at: Option<Mono>,
 }
 
 #[derive(Debug)]
-struct Wait {
+struct ReceiptWait {
     since: Mono,
     /// The reason that an unpacker gave for not storing a pack of this priority.
     reason: Option<String>,
 }
 
-impl Receipts {
+impl ReceiptTracker {
     pub(super) fn new(pack_topic: &str, seed: u64) -> Self {
-        let stream = |priority| Stream::new(fnv(format!("{priority:?} {seed}").as_bytes()));
+        let stream = |priority| PackStream::new(fnv(format!("{priority:?} {seed}").as_bytes()));
         let topic = pack::receipt_topic(pack_topic);
         let streams = Priority::ALL.map(stream);
         Self { topic, streams, waits: Default::default(), heard_at: None }
@@ -69,11 +69,11 @@ impl Receipts {
         &self.topic
     }
 
-    pub(super) fn stream(&self, priority: Priority) -> &Stream {
+    pub(super) fn stream(&self, priority: Priority) -> &PackStream {
         &self.streams[priority as usize]
     }
 
-    pub(super) fn stream_mut(&mut self, priority: Priority) -> &mut Stream {
+    pub(super) fn stream_mut(&mut self, priority: Priority) -> &mut PackStream {
         &mut self.streams[priority as usize]
     }
 
@@ -82,15 +82,15 @@ impl Receipts {
     pub(super) fn accepted(
         &mut self,
         priority: Priority,
-        tag: Tag,
+        tag: MessageTag,
         is_unrouted: bool,
         queues: &mut Queues,
         now: Mono,
     ) {
         let Some(place) = queues[priority as usize].accept(tag, now) else { return };
-        self.waits[priority as usize].get_or_insert(Wait { since: now, reason: None });
+        self.waits[priority as usize].get_or_insert(ReceiptWait { since: now, reason: None });
         if is_unrouted {
-            self.streams[priority as usize].doubt(place, now);
+            self.streams[priority as usize].record_not_stored(place, now);
         }
     }
 
@@ -104,9 +104,9 @@ impl Receipts {
         queues: &mut Queues,
         outbox: &mut LinkOutbox,
         now: Mono,
-    ) -> Confirmed {
+    ) -> ReceiptEffects {
         self.heard_at = Some(now);
-        let mut confirmed = Confirmed::default();
+        let mut confirmed = ReceiptEffects::default();
         for priority in Priority::ALL {
             let at = priority as usize;
             let stream = &mut self.streams[at];
@@ -116,34 +116,34 @@ impl Receipts {
                 // Bring this priority's retry forward, since an unpacker is running, unless it gave a reason for
                 // the wait.
                 if wait.as_ref().is_none_or(|wait| wait.reason.is_none()) {
-                    stream.hear_of_unpacker(now);
+                    stream.on_unpacker_heard(now);
                 }
                 continue;
             }
             let Some(place) = stream.place_of(receipt.number, queue.sent().len()) else { continue };
             let reason = match &receipt.outcome {
-                Outcome::Taken(rejected) if place == 0 => {
+                ReceiptOutcome::Taken(rejected) if place == 0 => {
                     let sent_at = queue.sent().next().map_or(now, |pack| pack.sent_at);
                     stream.take(sent_at, queue.accepted_at().unwrap_or(now), queue.sent().len(), now);
                     confirmed = settle_oldest(priority, queue, rejected, outbox, now);
-                    *wait = queue.accepted_at().map(|_| Wait { since: now, reason: None });
+                    *wait = queue.accepted_at().map(|_| ReceiptWait { since: now, reason: None });
                     continue;
                 }
                 // Resend all packs in flight if a later one is confirmed first: the older pack's receipt is lost,
                 // and may have rejected messages.
-                Outcome::Taken(_) => {
+                ReceiptOutcome::Taken(_) => {
                     queue.recall_from(0);
                     continue;
                 }
-                Outcome::NotNow(reason) => reason.as_str(),
-                Outcome::OutOfSequence => OUT_OF_SEQUENCE,
-                Outcome::StartAgain => START_AGAIN,
+                ReceiptOutcome::NotNow(reason) => reason.as_str(),
+                ReceiptOutcome::OutOfSequence => OUT_OF_SEQUENCE,
+                ReceiptOutcome::StartAgain => START_AGAIN,
             };
-            stream.doubt(place, now);
-            if place == 0 && receipt.outcome == Outcome::StartAgain {
+            stream.record_not_stored(place, now);
+            if place == 0 && receipt.outcome == ReceiptOutcome::StartAgain {
                 queue.must_restart = true;
             }
-            let wait = wait.get_or_insert(Wait { since: now, reason: None });
+            let wait = wait.get_or_insert(ReceiptWait { since: now, reason: None });
             // Prefer the oldest pack's reason for the status, since that pack blocks the others.
             if place == 0 || wait.reason.is_none() {
                 wait.reason = Some(reason.to_owned());
@@ -166,7 +166,7 @@ impl Receipts {
                 continue;
             };
             if stream.expire(accepted_at, now) {
-                outbox.notice(Notice::Remark(NOT_CONFIRMED.to_owned()));
+                outbox.notice(LinkNotice::Warning(NOT_CONFIRMED.to_owned()));
             }
             // Clear the unpacker's earlier reason if no receipt has come since this pack's PUBACK: it is out of date.
             if self.heard_at < Some(accepted_at)
@@ -182,7 +182,7 @@ impl Receipts {
     }
 
     /// Whether an unpacker has said why it does not store the oldest pack of this priority.
-    pub(super) fn was_refused(&self, priority: Priority) -> bool {
+    pub(super) fn was_rejected(&self, priority: Priority) -> bool {
         self.waits[priority as usize].as_ref().is_some_and(|wait| wait.reason.is_some())
     }
 
@@ -227,21 +227,21 @@ impl Receipts {
 fn settle_oldest(
     priority: Priority,
     queue: &mut PackQueue,
-    rejected: &[Rejected],
+    rejected: &[RejectedMessages],
     outbox: &mut LinkOutbox,
     now: Mono,
-) -> Confirmed {
-    let mut confirmed = Confirmed { is_taken: true, ..Confirmed::default() };
+) -> ReceiptEffects {
+    let mut confirmed = ReceiptEffects { is_taken: true, ..ReceiptEffects::default() };
     let Some(&oldest) = queue.sent().next() else { return confirmed };
     let mut reasons = vec![None; oldest.messages.max(1)];
-    for Rejected { messages, reason } in rejected {
+    for RejectedMessages { messages, reason } in rejected {
         for index in messages {
             if let Some(slot) = reasons.get_mut(usize::from(*index)) {
                 *slot = Some(reason);
             }
         }
     }
-    let mut reject = |member: Member, reason: &String| {
+    let mut reject = |member: PackMember, reason: &String| {
         let why = format!("the unpacker rejected it: {reason}");
         confirmed.rejected.push((priority, member.delivery, member.message, why));
     };

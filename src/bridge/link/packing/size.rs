@@ -16,7 +16,7 @@ const RATIO: (usize, usize) = (64, 512);
 
 /// Learns how large a pack the central broker accepts, and how well messages compress.
 #[derive(Debug)]
-pub(super) struct PackSize {
+pub(super) struct PackSizer {
     configured: usize,
     /// A size limit below `configured`, set because the central broker has not accepted a larger pack.
     limit: Option<usize>,
@@ -32,7 +32,7 @@ pub(super) struct PackSize {
     ratio: usize,
 }
 
-impl PackSize {
+impl PackSizer {
     /// No pack is larger than `configured` bytes.
     pub(super) fn new(configured: usize) -> Self {
         Self {
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     /// Sends full packs to a broker that takes `most` bytes. Returns how many it refuses.
-    fn refusals(size: &mut PackSize, most: usize, packs: u32) -> usize {
+    fn refusals(size: &mut PackSizer, most: usize, packs: u32) -> usize {
         let is_refused = |_: &u32| {
             let bytes = size.bytes_max();
             if bytes <= most {
@@ -129,14 +129,14 @@ mod tests {
 
     #[test]
     fn a_limit_is_found_by_halving_and_tried_again_ever_more_seldom() {
-        let mut size = PackSize::new(32_000);
+        let mut size = PackSizer::new(32_000);
         assert_eq!((refusals(&mut size, 5_000, 10), size.bytes_max()), (3, 4_000));
         assert_eq!(refusals(&mut size, 5_000, 10_000), 6);
     }
 
     #[test]
     fn a_limit_that_was_a_mistake_is_forgotten_soon() {
-        let mut size = PackSize::new(32_000);
+        let mut size = PackSizer::new(32_000);
         assert_eq!((refusals(&mut size, 0, 100), size.bytes_max()), (6, BYTES_MIN));
         refusals(&mut size, usize::MAX, 6 * ACKS_TO_GROW.0);
         assert!(!size.is_limited());

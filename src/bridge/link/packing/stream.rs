@@ -8,8 +8,8 @@
 //! small pack goes alone, and each further timeout is longer, up to [`TIMEOUT_MILLIS_MAX`].
 
 use tidegate_model::Mono;
-use tidegate_model::link::placement::fnv;
-use tidegate_model::pack::Sequence;
+use tidegate_model::bridge::placement::fnv;
+use tidegate_model::pack::PackSequence;
 
 /// The most packs of one priority that may wait for their receipts at the same time.
 const WINDOW_MAX: usize = 64;
@@ -30,7 +30,7 @@ const NAME_MASK: u64 = (1 << 40) - 1;
 /// One numbered sequence of packs of one priority. It decides how many may wait for the unpacker's receipts,
 /// and for how long. In its methods, `in_flight` is the number that wait.
 #[derive(Debug)]
-pub(super) struct Stream {
+pub(super) struct PackStream {
     /// A random number whose low bits identify this sequence of packs to the unpacker.
     random: u64,
     /// The number of packs sent.
@@ -66,7 +66,7 @@ struct Stall {
     alarm_at: Option<Mono>,
 }
 
-impl Stream {
+impl PackStream {
     pub(super) fn new(random: u64) -> Self {
         Self {
             random,
@@ -94,19 +94,19 @@ impl Stream {
 
     /// Whether another pack may leave while `in_flight` packs wait for their receipts.
     pub(super) fn allows(&self, in_flight: usize) -> bool {
-        in_flight == 0 || (self.is_whole(in_flight) && in_flight < self.window)
+        in_flight == 0 || (self.has_no_gap(in_flight) && in_flight < self.window)
     }
 
     /// Whether every pack sent in this sequence is confirmed or among the `in_flight` ones, so that none was
     /// given up.
-    fn is_whole(&self, in_flight: usize) -> bool {
+    fn has_no_gap(&self, in_flight: usize) -> bool {
         self.sent - self.taken == in_flight as u64
     }
 
     /// The sequence ID and number for the next pack. If an earlier pack was given up, the numbering restarts
     /// under a new ID, so that the unpacker sees no missing number.
-    pub(super) fn next(&mut self, in_flight: usize) -> Sequence {
-        if !self.is_whole(in_flight) {
+    pub(super) fn next(&mut self, in_flight: usize) -> PackSequence {
+        if !self.has_no_gap(in_flight) {
             debug_assert!(
                 in_flight == 0,
                 "I3: the numbering restarts only when no earlier pack is in flight"
@@ -116,7 +116,12 @@ impl Stream {
             let threshold = (self.window / 2).max(2);
             *self = Self { lag_millis, stall, threshold, ..self.successor() };
         }
-        Sequence { stream: self.random & NAME_MASK, number: self.sent, first: in_flight == 0, last: false }
+        PackSequence {
+            stream: self.random & NAME_MASK,
+            number: self.sent,
+            first: in_flight == 0,
+            last: false,
+        }
     }
 
     /// Counts a sent pack, so that the next one gets the following sequence number.
@@ -162,7 +167,7 @@ impl Stream {
 
     /// Shortens the wait for a receipt, because the pack in flight at index `place` was declined or reached
     /// no unpacker.
-    pub(super) fn doubt(&mut self, place: usize, now: Mono) {
+    pub(super) fn record_not_stored(&mut self, place: usize, now: Mono) {
         let (number, at) = self.not_taken.unwrap_or((0, now));
         self.not_taken = Some((number.max(self.taken + place as u64), at));
     }
@@ -201,7 +206,7 @@ impl Stream {
 
     /// Brings the next resend forward if receipts have been timing out, because a receipt for other packs
     /// shows that an unpacker runs. Never twice in a row: a slow unpacker needs a full timeout to respond.
-    pub(super) fn hear_of_unpacker(&mut self, now: Mono) {
+    pub(super) fn on_unpacker_heard(&mut self, now: Mono) {
         if self.stall.is_some_and(|stall| !stall.was_retried_early) {
             self.retry_early(now.plus_millis(RETRY_MILLIS_MIN.max(2 * self.lag_millis)));
         }
@@ -242,7 +247,7 @@ mod tests {
     #[test]
     fn the_window_grows_though_a_receipt_follows_its_puback_by_a_round_trip() {
         for (round_trip, lag, window) in [(600, 650, 2), (50, 650, 1), (50, 100, 2)] {
-            let mut stream = Stream::new(1);
+            let mut stream = PackStream::new(1);
             let sent_at = Mono::default();
             stream.send();
             stream.take(sent_at, sent_at.plus_millis(round_trip), 1, sent_at.plus_millis(round_trip + lag));

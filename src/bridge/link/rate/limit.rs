@@ -9,7 +9,7 @@
 
 use tidegate_model::Mono;
 
-use crate::link::clearance::Clearance;
+use crate::link::send_permission::SendPermission;
 
 /// An idle link saves up its allowance of bytes for at most this long. A timer that is late by less costs no
 /// throughput.
@@ -86,7 +86,7 @@ impl RateLimit {
 
     /// Sets the limits to `messages` and `bytes` a second; `None` is unlimited. A pause that earlier messages
     /// have caused remains.
-    pub(crate) fn change(&mut self, messages: Option<u32>, bytes: Option<u32>) {
+    pub(crate) fn set_limits(&mut self, messages: Option<u32>, bytes: Option<u32>) {
         self.messages.per_second = messages;
         self.bytes.per_second = bytes;
     }
@@ -97,8 +97,8 @@ impl RateLimit {
     }
 
     /// When the limits on messages and on bytes per second let the next message leave.
-    pub(crate) fn clearance(&self, now: Mono) -> Clearance {
-        Clearance::not_before(self.messages.opens_at().max(self.bytes.opens_at()), now)
+    pub(crate) fn send_permission(&self, now: Mono) -> SendPermission {
+        SendPermission::not_before(self.messages.opens_at().max(self.bytes.opens_at()), now)
     }
 
     /// Counts a sent message. [`wrote`](Self::wrote) counts its bytes.
@@ -130,7 +130,7 @@ mod tests {
         let mut now = Mono(from);
         let mut left = Vec::new();
         for size in sizes.iter().cycle() {
-            if let Clearance::At(at) = rate_limit.clearance(now) {
+            if let SendPermission::At(at) = rate_limit.send_permission(now) {
                 now = Mono(at.0 + late);
             }
             if now.0 >= until {
@@ -173,6 +173,6 @@ mod tests {
         assert!((600..=602).contains(&small), "{small}");
         let large = send(&mut both, &[200], 1_000 * SECOND, 1_060 * SECOND, 0).len();
         assert!((300..=303).contains(&large), "{large}");
-        assert_eq!(RateLimit::new(None, None).clearance(Mono(0)), Clearance::Now);
+        assert_eq!(RateLimit::new(None, None).send_permission(Mono(0)), SendPermission::Now);
     }
 }

@@ -4,10 +4,10 @@
 //! | part | delays messages by |
 //! |---|---|
 //! | [`RateLimit`] | `rate_max` and `bytes_per_second_max` |
-//! | [`RateProbe`] | the rate that the central broker has shown to accept |
+//! | [`RateDiscovery`] | the rate that the central broker has shown to accept |
 
+mod discovery;
 mod limit;
-mod probe;
 
+pub(super) use discovery::RateDiscovery;
 pub(super) use limit::RateLimit;
-pub(super) use probe::RateProbe;

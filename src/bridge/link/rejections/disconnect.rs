@@ -2,35 +2,35 @@
 
 use tidegate_model::Mono;
 
-use super::state::{Event, Failure};
-use super::{Kind, Rejections, SOON_MILLIS};
+use super::state::{MessageFailure, SuspicionEvent};
+use super::{PublishKind, RejectionTracker, SOON_MILLIS};
 use crate::link::window::Window;
-use crate::requests::{Cause, Tag};
+use crate::requests::{DisconnectCause, MessageTag};
 
 /// How a connection has ended.
 #[derive(Clone, Copy, Debug)]
-pub struct Disconnect<'a> {
-    pub cause: Cause,
+pub struct DisconnectEvidence<'a> {
+    pub cause: DisconnectCause,
     pub why: &'a str,
     /// Whether the central broker has responded to a ping that was sent after all messages in flight.
     pub is_alive: bool,
     /// The message, if any, of which the uplink still had much to transmit when the connection ended.
-    pub crossing: Option<Tag>,
+    pub crossing: Option<MessageTag>,
     /// The usual time from sending a message to its acknowledgement.
-    pub answer_micros: u64,
+    pub ack_micros: u64,
 }
 
-impl Disconnect<'_> {
+impl DisconnectEvidence<'_> {
     /// Whether a message can have caused the disconnect. If the broker responded to nothing at all, not even a
     /// ping, the uplink is taken to be the cause.
     fn may_be_due_to_message(&self) -> bool {
-        self.cause.is_close() || self.ignores_messages() || self.cause == Cause::Unanswered
+        self.cause.is_close() || self.ignores_messages() || self.cause == DisconnectCause::Unacknowledged
     }
 
     /// Whether the broker responded to a ping, but acknowledged none of the messages before it within `ack_timeout`. So the
     /// uplink works, and the broker has dropped them silently.
     fn ignores_messages(&self) -> bool {
-        self.cause == Cause::Silent && self.is_alive
+        self.cause == DisconnectCause::Silent && self.is_alive
     }
 
     /// The reason that operators see for a message that is blamed for this disconnect.
@@ -46,7 +46,7 @@ impl Disconnect<'_> {
     }
 }
 
-impl Rejections {
+impl RejectionTracker {
     /// Whether the broker has closed the connection right after rejecting a message for good, as some do.
     /// Then no other message is to blame, and the rejection counts towards blocking that message's topic.
     pub(crate) fn closed_after_rejection(&mut self, now: Mono) -> bool {
@@ -64,7 +64,7 @@ impl Rejections {
     /// Records a failure for each message in flight that is likely to have ended the connection, and has mere
     /// suspects resent in smaller groups. Returns whether a message has now failed so often that the bridge
     /// continues without it.
-    pub(crate) fn disconnected(&mut self, end: Disconnect, window: &mut Window, now: Mono) -> bool {
+    pub(crate) fn disconnected(&mut self, end: DisconnectEvidence, window: &mut Window, now: Mono) -> bool {
         let tags = window.tags(|entry| entry.is_in_flight() && !entry.is_pack());
         // Check for a retried message in flight: it has failed before, so it is likelier at fault than a QoS 0 one.
         let is_retry = tags.iter().any(|tag| window.sent(*tag).is_some_and(|entry| entry.state().is_retry()));
@@ -79,10 +79,10 @@ impl Rejections {
         self.failed_at = now;
 
         let why = end.reason_for_message();
-        let failure = Failure {
+        let failure = MessageFailure {
             is_explicit: self.names_message(end.cause, window),
             is_silent: !end.cause.is_close(),
-            ..self.failure(&why, end.answer_micros, now)
+            ..self.failure(&why, end.ack_micros, now)
         };
         let is_only_suspect =
             window.in_flight() == 1 && !follows_qos0 && !self.suspects_rate_limit(end.cause);
@@ -94,7 +94,7 @@ impl Rejections {
             if has_arrived && is_blamed {
                 self.fail(window, tag, failure);
             } else if !is_uplink_suspected {
-                self.apply(window, tag, Event::Interrupted);
+                self.apply(window, tag, SuspicionEvent::Interrupted);
             }
         }
         // Return whether the disconnect is explained: `fail` clears this flag when it suspends or gives up a message.
@@ -105,25 +105,26 @@ impl Rejections {
     /// this connection got acks. On an uplink that is cut all the time, searching for a bad message after
     /// each cut would only slow the backlog.
     fn suspects_uplink(&self, window: &Window) -> bool {
-        self.is_unexplained && window.isolating() == 0 && self.connection.newest_answered > 0
+        self.is_unexplained && window.isolating() == 0 && self.connection.newest_acked > 0
     }
 
     /// Whether the broker has blamed its disconnect on a message, as an MQTT 5 DISCONNECT can, while only one
     /// message is in flight. A broker that blames every message is not believed.
-    fn names_message(&self, cause: Cause, window: &Window) -> bool {
-        cause == Cause::MessageRefused && window.in_flight() == 1 && !self.accepts_nothing()
+    fn names_message(&self, cause: DisconnectCause, window: &Window) -> bool {
+        cause == DisconnectCause::MessageRejected && window.in_flight() == 1 && !self.accepts_nothing()
     }
 
     /// Whether a rate limit, as cloud services have, explains the disconnect, so that no message is blamed. A
     /// message that was already sent alone as a suspect does not get this excuse.
-    fn suspects_rate_limit(&self, cause: Cause) -> bool {
-        matches!(cause, Cause::TooMuch | Cause::Unanswered) && !self.connection.is_alone
+    fn suspects_rate_limit(&self, cause: DisconnectCause) -> bool {
+        matches!(cause, DisconnectCause::QuotaExceeded | DisconnectCause::Unacknowledged)
+            && !self.connection.is_alone
     }
 
     /// Whether the broker has acknowledged or rejected a later message but not this one, as a broker does that silently drops
     /// what it does not accept.
-    fn is_passed_over(&self, tag: Tag, window: &Window) -> bool {
-        window.sent(tag).is_some_and(|entry| entry.sequence() < self.connection.newest_answered)
+    fn is_passed_over(&self, tag: MessageTag, window: &Window) -> bool {
+        window.sent(tag).is_some_and(|entry| entry.sequence() < self.connection.newest_acked)
     }
 
     /// Counts a disconnect towards blocking the topics of the QoS 0 messages sent just before it, and returns
@@ -132,7 +133,7 @@ impl Rejections {
         let recent = &mut self.connection.qos0;
         recent.retain(|(_, at)| now.millis_since(*at) <= SOON_MILLIS);
         for (message, _) in recent.iter() {
-            self.topics.strike(message, Kind::Qos0, false, now);
+            self.topics.strike(message, PublishKind::Qos0, false, now);
         }
         !recent.is_empty()
     }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use tidegate_model::{Mono, Wall};
 
-use super::{Action, SOON_MILLIS, State};
+use super::{RejectionAction, SOON_MILLIS, SuspicionState};
 use crate::link::window::{Entry, QUARANTINED_MAX, Window};
 
 /// Skips a window full of failing messages, to test whether the central broker accepts those queued behind.
@@ -58,7 +58,12 @@ impl LookAhead {
 
     /// Empties the window but leaves its messages queued at the local broker, which then delivers the ones
     /// behind them. That tests whether the central broker accepts any others.
-    pub(super) fn bypass_window(&mut self, window: &mut Window, actions: &mut VecDeque<Action>, now: Mono) {
+    pub(super) fn bypass_window(
+        &mut self,
+        window: &mut Window,
+        actions: &mut VecDeque<RejectionAction>,
+        now: Mono,
+    ) {
         debug_assert!(window.in_flight() == 0, "I6: no message in flight is left to be delivered again");
         let mut skips_topics = matches!(self.phase, Phase::Looking { skips_topics: true, .. });
         for entry in window.take_all() {
@@ -68,7 +73,7 @@ impl LookAhead {
             if is_suspended && self.bypassed.len() < QUARANTINED_MAX.into() {
                 self.bypassed.push((message.topic().into(), message.published(), entry.first_sequence()));
             }
-            actions.push_back(Action::Bypass(entry));
+            actions.push_back(RejectionAction::Bypass(entry));
         }
         self.phase = Phase::Looking { until: now.plus_millis(SOON_MILLIS), skips_topics };
     }
@@ -82,7 +87,7 @@ impl LookAhead {
         entry: Entry,
         window: &mut Window,
         newest_accepted: u64,
-    ) -> Option<Action> {
+    ) -> Option<RejectionAction> {
         let topic = entry.message().topic();
         let published = entry.message().published();
         let known = self.bypassed.iter().position(|(other, at, _)| **other == *topic && *at == published);
@@ -91,13 +96,17 @@ impl LookAhead {
             (Phase::Looking { skips_topics: true, .. }, _)
                 if self.bypassed.iter().any(|(other, ..)| **other == *topic) =>
             {
-                return Some(Action::Bypass(entry));
+                return Some(RejectionAction::Bypass(entry));
             }
             (Phase::Off, Some(index)) => {
                 let (.., first_sequence) = self.bypassed.remove(index);
                 // Restore a skipped message's state: retry it at once if the broker has accepted a later message,
                 // and otherwise defer it.
-                let state = if first_sequence < newest_accepted { State::Resumed } else { State::Deferred };
+                let state = if first_sequence < newest_accepted {
+                    SuspicionState::Resumed
+                } else {
+                    SuspicionState::Deferred
+                };
                 window.push_returned(entry, state, first_sequence);
             }
             _ => window.push(entry),
@@ -107,10 +116,10 @@ impl LookAhead {
 
     /// Stops trying the messages behind the failing ones, and asks for the skipped ones to be delivered
     /// again.
-    pub(super) fn end(&mut self, actions: &mut VecDeque<Action>) {
+    pub(super) fn end(&mut self, actions: &mut VecDeque<RejectionAction>) {
         if self.until().is_some() {
             self.phase = Phase::Returning;
-            actions.push_back(Action::Reattach);
+            actions.push_back(RejectionAction::Reattach);
         }
     }
 

@@ -2,10 +2,10 @@
 
 use tidegate_model::Mono;
 
-use super::state::Event;
-use super::{DEFERRALS_MAX, Rejections, STREAK_AT_END};
+use super::state::SuspicionEvent;
+use super::{DEFERRALS_MAX, RejectionTracker, STREAK_AT_END};
 use crate::config::LinkConfig;
-use crate::link::clearance::Clearance;
+use crate::link::send_permission::SendPermission;
 use crate::link::window::{Entry, Window};
 
 /// The number of timed retries in a cycle, while only failing messages are left to send. Two retries of each
@@ -17,27 +17,27 @@ const LOOK_AHEAD_TURN: usize = 2;
 /// Which timed retry of each [`RETRY_CYCLE`] lets later messages overtake a failing one on the same topic.
 const SAME_TOPIC_TURN: usize = 3;
 
-impl Rejections {
+impl RejectionTracker {
     /// Retries or gives up the messages that were suspended for repeated failures. Call it when nothing is in
     /// flight and nothing else can be sent. Returns when to look for a message to send again.
     ///
     /// A suspended message is *deferred* while the broker may be at fault, and *quarantined* once it has
     /// failed although a later one was accepted.
     #[inline]
-    pub(crate) fn idle(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> Clearance {
+    pub(crate) fn idle(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> SendPermission {
         debug_assert!(
             window.in_flight() == 0,
             "suspended messages are retried only when nothing is in flight"
         );
         let accepted_in_a_row = std::mem::take(&mut self.accepted_in_a_row);
         if window.quarantined() == 0 && !self.has_deferred(window) {
-            return Clearance::OnEvent;
+            return SendPermission::OnEvent;
         }
         // Make dead letters of the quarantined messages if the broker has accepted all others. A short streak is
         // enough here, since a site with little traffic never sends many in a row.
         if accepted_in_a_row >= STREAK_AT_END && window.quarantined() > 0 && !self.is_congested(now) {
-            self.apply_to_all(window, Event::ProvenAtFault);
-            return Clearance::Now;
+            self.apply_to_all(window, SuspicionEvent::ProvenAtFault);
+            return SendPermission::Now;
         }
         self.next_try(window, config, now)
     }
@@ -46,21 +46,21 @@ impl Rejections {
     /// topics. The latter go first, and then retries follow with growing pauses. Returns when to look for a
     /// message to send again.
     #[inline(never)]
-    fn next_try(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> Clearance {
+    fn next_try(&mut self, window: &mut Window, config: &LinkConfig, now: Mono) -> SendPermission {
         // Allow no overtaking at a congested broker, whose full queue would accept a later message out of order.
         let may_overtake = window.deferred() > 0 && !self.is_congested(now);
         // Let later messages overtake a deferred one on its topic, since only its payload may be at fault.
         if may_overtake && self.has_few_deferred(window) && window.release_topics() {
-            return Clearance::Now;
+            return SendPermission::Now;
         }
         // Continue the look-ahead, which has skipped the failing messages to try those queued behind them.
         if self.look_ahead.is_active() || window.unsettled() == 0 {
             self.continue_look_ahead(window, now);
-            return self.look_ahead.until().map_or(Clearance::OnEvent, Clearance::At);
+            return self.look_ahead.until().map_or(SendPermission::OnEvent, SendPermission::At);
         }
         let due = self.retry_due(config);
         if now < due {
-            return Clearance::At(due);
+            return SendPermission::At(due);
         }
         self.retries += 1;
         self.failed_at = now;
@@ -75,7 +75,7 @@ impl Rejections {
             // Retry one suspended message, since the broker may only have been full.
             _ => self.retry_one(window),
         }
-        Clearance::Now
+        SendPermission::Now
     }
 
     /// Whether few enough messages are suspended for repeated failures that later messages on their topics
@@ -115,7 +115,7 @@ impl Rejections {
         let suspended = window.entries().filter(|(_, entry)| entry.state().is_suspended());
         let rank = |entry: &Entry| entry.state().is_in_quarantine().then(|| entry.sequence());
         if let Some((tag, _)) = suspended.min_by_key(|(_, entry)| rank(entry)) {
-            self.apply(window, tag, Event::Retry);
+            self.apply(window, tag, SuspicionEvent::Retry);
         }
     }
 }

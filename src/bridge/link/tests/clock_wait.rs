@@ -1,8 +1,8 @@
 //! How long a link waits for a date that is doubted or not set.
 
-use tidegate_model::api::Connected;
-use tidegate_model::link::retained::RESENT_VALUE;
-use tidegate_model::time::{ClockState, DATE_MIN, Start, SystemDate};
+use tidegate_model::api::ConnectAck;
+use tidegate_model::bridge::retained::RESENT_VALUE;
+use tidegate_model::time::{ClockState, DATE_MIN, StartupClocks, SystemDate};
 
 use super::*;
 use crate::config::pack::PackConfig;
@@ -22,7 +22,7 @@ impl Site {
     fn new(state: ClockState, age_secs_max: Option<u32>) -> Self {
         let start = |boot_id, state| {
             let system = SystemDate { date: DATE_MIN, state };
-            Start { mono: Mono(0), system, boot_id, uptime_millis: 0 }
+            StartupClocks { mono: Mono(0), system, boot_id, uptime_millis: 0 }
         };
         let (timeline, calendar) = Calendar::default().resume(Wall(0), start(1, ClockState::Confirmed));
         let (timeline, calendar) = calendar.resume(timeline.at(Mono(SECOND)).wall, start(2, state));
@@ -32,7 +32,7 @@ impl Site {
         let mut link = Link::new(LinkConfig { pack: Some(pack), ..config(1, false) }, 3);
         link.set_calendar(Arc::new(calendar), now);
         link.handle_attached();
-        let connected = Connected { age_secs_max, ..Connected::default() };
+        let connected = ConnectAck { age_secs_max, ..ConnectAck::default() };
         link.handle_event(Priority::Normal, ClientEvent::Connected(Box::new(connected)), now).unwrap();
         Self { link, booted: now.wall, fetched: 0 }
     }
@@ -59,7 +59,7 @@ impl Site {
             now = due;
             self.link.handle_timeout(self.at(now));
         }
-        assert!(!self.link.clock_wait.is_holding());
+        assert!(!self.link.clock_wait.is_buffering());
         now
     }
 }
@@ -81,7 +81,7 @@ fn only_the_wait_for_a_doubted_date_ends_after_half_of_the_shortest_lifetime() {
         assert_eq!(site.end_of_wait(), end, "{state:?}, {expiry_secs:?}, {age_secs_max:?}");
 
         site.fetch(None, None, end);
-        assert!(!site.link.clock_wait.is_holding(), "a link waits once");
+        assert!(!site.link.clock_wait.is_buffering(), "a link waits once");
     }
 }
 

@@ -1,10 +1,10 @@
 //! A site that changes between a free Wi-Fi and a SIM.
 
 use bytes::BytesMut;
-use tidegate_model::api::{Connected, Note};
+use tidegate_model::api::{ConnectAck, SavedStateKind};
 
 use super::*;
-use crate::config::Protocol;
+use crate::config::MqttVersion;
 use crate::config::budget::BudgetConfig;
 use crate::config::pack::PackConfig;
 use crate::requests::Credentials;
@@ -28,8 +28,8 @@ fn holding() -> LinkConfig {
     LinkConfig { hold_low: true, ..priced(1 << 40) }
 }
 
-fn routes(current: Option<&str>, next: Option<&str>) -> Routes {
-    Routes { current: current.map(str::to_owned), next: next.map(str::to_owned) }
+fn routes(current: Option<&str>, next: Option<&str>) -> RouteInterfaces {
+    RouteInterfaces { current: current.map(str::to_owned), next: next.map(str::to_owned) }
 }
 
 /// Returns whether the link wants a ping.
@@ -38,11 +38,11 @@ fn change(link: &mut Link, current: Option<&str>, next: Option<&str>, now: u64) 
 }
 
 fn connect_over(link: &mut Link, interface: Option<&str>, now: u64) {
-    assert!(matches!(link.poll_transport(), Some(Transport::Connect(_))));
+    assert!(matches!(link.poll_transport(), Some(TransportCommand::Connect(_))));
     link.set_interface(interface.map(str::to_owned));
     link.handle_connected(at(now));
-    link.handle_outcome(Outcome::Welcome(Terms::default()), at(now));
-    link.handle_outcome(Outcome::Ready, at(now));
+    link.handle_outcome(UpstreamOutcome::LoginAccepted(UpstreamCapabilities::default()), at(now));
+    link.handle_outcome(UpstreamOutcome::Ready, at(now));
 }
 
 fn trying(config: LinkConfig, interface: Option<&str>) -> Link {
@@ -58,11 +58,11 @@ fn connected(config: LinkConfig, interface: Option<&str>) -> Link {
 }
 
 /// Ends the attempt that the link has asked for, after it has cost `sent` bytes.
-fn fail_attempt(link: &mut Link, cause: Cause, sent: u64, now: u64) {
-    assert!(matches!(link.poll_transport(), Some(Transport::Connect(_))));
+fn fail_attempt(link: &mut Link, cause: DisconnectCause, sent: u64, now: u64) {
+    assert!(matches!(link.poll_transport(), Some(TransportCommand::Connect(_))));
     link.handle_wire_bytes(WireBytes { sent, received: 0 }, at(now));
-    link.handle_outcome(Outcome::over(cause, "no"), at(now));
-    assert_eq!(link.poll_transport(), Some(Transport::Close));
+    link.handle_outcome(UpstreamOutcome::over(cause, "no"), at(now));
+    assert_eq!(link.poll_transport(), Some(TransportCommand::Close));
 }
 
 fn picture(link: &mut Link, n: u8, bytes: usize) {
@@ -73,9 +73,9 @@ fn picture(link: &mut Link, n: u8, bytes: usize) {
 /// The first byte of each message that is sent now and acknowledged.
 fn forward(link: &mut Link, now: u64) -> Vec<u8> {
     let mut firsts = Vec::new();
-    while let Some(Request::Send(out)) = link.poll_send(at(now)) {
+    while let Some(UpstreamRequest::Send(out)) = link.poll_send(at(now)) {
         link.handle_sent();
-        link.handle_outcome(Outcome::Acknowledged(out.tag.unwrap()), at(now));
+        link.handle_outcome(UpstreamOutcome::Acknowledged(out.tag.unwrap()), at(now));
         firsts.push(out.message.payload()[0]);
     }
     firsts
@@ -109,7 +109,7 @@ fn a_connection_without_any_route_is_kept_until_another_route_appears() {
         assert_eq!((link.state(), link.poll_transport()), (LinkState::Up, None));
     }
     change(&mut link, None, SIM, SECOND);
-    assert_eq!(link.poll_transport(), Some(Transport::Connect(0)));
+    assert_eq!(link.poll_transport(), Some(TransportCommand::Connect(0)));
 }
 
 #[test]
@@ -121,12 +121,12 @@ fn a_connection_whose_route_was_never_known_is_left_alone() {
 
 /// An idle bridge with `keep_alive = "auto"`, which has been silent for 100 s on its SIM.
 fn idle_uplink() -> Uplink {
-    let config = LinkConfig { protocol: Protocol::V4, is_keep_alive_auto: true, ..priced(20_000_000) };
+    let config = LinkConfig { protocol: MqttVersion::V4, is_keep_alive_auto: true, ..priced(20_000_000) };
     let mut uplink = Uplink::new(config, 3);
     uplink.link.handle_attached();
     uplink.handle_event(Priority::Normal, ClientEvent::Connected(Box::default()), at(0)).unwrap();
     uplink.handle_routes(routes(None, SIM), true, at(0));
-    assert_eq!(uplink.poll_transport(), Some(Transport::Connect(0)));
+    assert_eq!(uplink.poll_transport(), Some(TransportCommand::Connect(0)));
     uplink.link.set_interface(SIM.map(str::to_owned));
     uplink.handle_connected(Credentials::default(), at(0));
     uplink.handle_event(Priority::Normal, ClientEvent::Synced { tag: ReplyTag(0) }, at(0)).unwrap();
@@ -155,7 +155,7 @@ fn another_interface_or_a_retry_causes_a_ping_and_only_silence_a_reconnect() {
             uplink.handle_input(&mut BytesMut::from(&[0xd0, 0][..]), at(101 * SECOND));
         }
         uplink.handle_timeout(at(106 * SECOND));
-        assert_eq!(uplink.poll_transport(), is_dead.then_some(Transport::Connect(0)));
+        assert_eq!(uplink.poll_transport(), is_dead.then_some(TransportCommand::Connect(0)));
         assert_eq!(snapshot(&uplink.link, 0).ping_interval_s, interval);
     }
 }
@@ -163,10 +163,10 @@ fn another_interface_or_a_retry_causes_a_ping_and_only_silence_a_reconnect() {
 #[test]
 fn a_new_route_ends_the_pause_only_after_an_attempt_without_bytes_or_over_another_interface() {
     for (cause, bytes, back, ends) in [
-        (Cause::Unreachable, 0, SIM, true),
-        (Cause::Unreachable, 400, SIM, false),
-        (Cause::LoginRefused, 0, SIM, false),
-        (Cause::LoginRefused, 6_000, WIFI, true),
+        (DisconnectCause::Unreachable, 0, SIM, true),
+        (DisconnectCause::Unreachable, 400, SIM, false),
+        (DisconnectCause::LoginRejected, 0, SIM, false),
+        (DisconnectCause::LoginRejected, 6_000, WIFI, true),
     ] {
         let mut link = trying(config(1, false), SIM);
         fail_attempt(&mut link, cause, bytes, 0);
@@ -198,7 +198,7 @@ fn links_that_flap_for_a_day_do_not_spend_the_budget_on_attempts() {
         if link.state() == LinkState::Resolving {
             let bytes = if link.interface() == SIM { 6_000 } else { 0 };
             metered_bytes += bytes;
-            fail_attempt(&mut link, Cause::Unavailable, bytes, now);
+            fail_attempt(&mut link, DisconnectCause::Unavailable, bytes, now);
         }
         change(&mut link, None, interface, now);
         assert!(interface == SIM || link.state() == LinkState::Resolving, "the free link is always tried");
@@ -234,7 +234,7 @@ fn held_messages_let_others_pass_and_leave_in_order_with_those_that_were_in_flig
     picture(&mut link, 7, 10);
     lost(&mut link, "reset", SECOND);
     connect_over(&mut link, SIM, SECOND);
-    assert!(!link.holds_older_than(at(SECOND).wall));
+    assert!(!link.has_unsettled_before(at(SECOND).wall));
 
     // More than can overtake a resend before its packet ID is needed.
     for _ in 0..5_000 {
@@ -258,7 +258,7 @@ fn no_pack_of_held_messages_is_made() {
     });
     let mut link = connected(LinkConfig { pack, ..holding() }, SIM);
     picture(&mut link, 1, 10);
-    assert_eq!((forward(&mut link, SECOND).len(), link.holds_older_than(at(SECOND).wall)), (0, false));
+    assert_eq!((forward(&mut link, SECOND).len(), link.has_unsettled_before(at(SECOND).wall)), (0, false));
     change(&mut link, WIFI, WIFI, 2 * SECOND);
     assert_eq!(forward(&mut link, 2 * SECOND).len(), 1);
 }
@@ -305,11 +305,11 @@ fn a_move_waits_for_what_is_in_flight_in_both_directions() {
     deliver(&mut link, 2);
     assert!(requests(&mut link, now).is_empty());
 
-    link.handle_outcome(Outcome::Acknowledged(tag), at(now));
-    assert!(matches!(requests(&mut link, now)[..], [Request::Probe]));
-    link.handle_outcome(Outcome::Alive, at(now));
-    assert!(matches!(requests(&mut link, now)[..], [Request::Goodbye { .. }]));
-    assert_eq!(link.poll_transport(), Some(Transport::Leave));
+    link.handle_outcome(UpstreamOutcome::Acknowledged(tag), at(now));
+    assert!(matches!(requests(&mut link, now)[..], [UpstreamRequest::Ping]));
+    link.handle_outcome(UpstreamOutcome::Alive, at(now));
+    assert!(matches!(requests(&mut link, now)[..], [UpstreamRequest::Goodbye { .. }]));
+    assert_eq!(link.poll_transport(), Some(TransportCommand::Leave));
 
     connect_over(&mut link, WIFI, now);
     assert_eq!((forward(&mut link, now).len(), snapshot(&link, now).counters.resent), (1, 0));
@@ -319,17 +319,19 @@ fn a_move_waits_for_what_is_in_flight_in_both_directions() {
 /// The last data usage that the link has asked to store.
 fn stored_usage(link: &mut Link) -> Option<Box<str>> {
     locals(link).into_iter().rev().find_map(|command| match command {
-        ClientCommand::Link(LinkCommand::Remember { about: Note::Usage, texts }) => texts.first().cloned(),
+        ClientCommand::Link(LinkCommand::SaveState { kind: SavedStateKind::Usage, texts }) => {
+            texts.first().cloned()
+        }
         _ => None,
     })
 }
 
 /// An offline link after a restart, whose queue of low priority may have a backlog.
-fn restarted(usage_note: Option<Box<str>>, has_backlog: bool) -> Link {
+fn restarted(saved_usage: Option<Box<str>>, has_backlog: bool) -> Link {
     let mut link = Link::new(priced(1_000_000), 3);
     link.handle_attached();
-    let low = Connected { has_backlog, ..Connected::default() };
-    let normal = Connected { usage_note, has_backlog: true, ..Connected::default() };
+    let low = ConnectAck { has_backlog, ..ConnectAck::default() };
+    let normal = ConnectAck { saved_usage, has_backlog: true, ..ConnectAck::default() };
     for (priority, connected) in [(Priority::Low, low), (Priority::Normal, normal)] {
         link.handle_event(priority, ClientEvent::Connected(Box::new(connected)), at(0)).unwrap();
     }

@@ -44,10 +44,10 @@ impl Site {
         let mut topics = String::new();
         for _ in 0..count {
             self.now += SECOND;
-            let Some(Request::Send(out)) = self.link.poll_send(at(self.now)) else { break };
+            let Some(UpstreamRequest::Send(out)) = self.link.poll_send(at(self.now)) else { break };
             self.link.handle_sent();
             if let Some(tag) = out.tag {
-                self.link.handle_outcome(Outcome::Acknowledged(tag), at(self.now));
+                self.link.handle_outcome(UpstreamOutcome::Acknowledged(tag), at(self.now));
             }
             topics.push_str(&out.topic);
         }
@@ -127,8 +127,8 @@ fn resends_keep_their_share_on_a_new_connection() {
     site.publish(QUEUED, Low, 4, 150);
     assert_eq!(sends(&mut site.link, site.now).len(), 4);
     // After a close they would be suspected of causing it, and QoS 0 would wait for them.
-    site.link.handle_outcome(Outcome::over(Cause::Unrelated, "renewed"), at(site.now));
-    assert_eq!(site.link.poll_transport(), Some(Transport::Close));
+    site.link.handle_outcome(UpstreamOutcome::over(DisconnectCause::Unrelated, "renewed"), at(site.now));
+    assert_eq!(site.link.poll_transport(), Some(TransportCommand::Close));
     site.now = site.link.next_deadline().unwrap().0;
     site.link.handle_timeout(at(site.now));
     bring_up(&mut site.link, site.now);

@@ -27,7 +27,7 @@ pub struct TcpProgress {
 
 /// Detects a lossy uplink, and computes how long a connection over it may be silent.
 #[derive(Debug, Default)]
-pub(super) struct Loss {
+pub(super) struct PacketLossDetector {
     /// The most recent reading of this connection's TCP counters, with its time.
     last: Option<(Mono, TcpProgress)>,
     /// Whether a segment was retransmitted and nothing was delivered since.
@@ -38,7 +38,7 @@ pub(super) struct Loss {
     silence_millis: u64,
 }
 
-impl Loss {
+impl PacketLossDetector {
     /// Updates from the kernel's TCP counters whether the uplink is lossy, and how long it may be silent.
     /// `is_waiting`: written bytes are unacknowledged. Returns the time of the previous reading, if bytes
     /// were delivered since.

@@ -1,5 +1,5 @@
 //! Follows the bytes of a connection until the peer's TCP has acknowledged them. Pure: the driver samples the
-//! kernel's send queue when [`SendQueue::sample_due`] says so.
+//! kernel's send queue when [`TcpSendQueue::sample_due`] says so.
 //!
 //! The samples serve two purposes:
 //! * Bytes that the peer takes are progress, so a message may take longer than `ack_timeout` to cross.
@@ -22,7 +22,7 @@ const SAMPLE_MICROS_MIN: u64 = 1_000;
 /// Tracks how many bytes of a connection the peer's TCP has acknowledged, and paces the writing of large
 /// messages by that. Offsets count from the connection's first byte.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SendQueue {
+pub(crate) struct TcpSendQueue {
     /// When the length of the kernel's TCP send queue was last read. `None`: it is not available.
     sampled_at: Option<Mono>,
     written: u64,
@@ -36,10 +36,10 @@ pub(crate) struct SendQueue {
     acked_before_period: u64,
     /// Since when the rest of a large message is kept from the socket, until the peer acknowledges earlier
     /// bytes.
-    held_since: Option<Mono>,
+    paused_since: Option<Mono>,
 }
 
-impl SendQueue {
+impl TcpSendQueue {
     /// Counts newly encoded bytes, and returns the offset of their end.
     pub(crate) fn wrote(&mut self, bytes: usize) -> u64 {
         self.written += bytes as u64;
@@ -85,7 +85,7 @@ impl SendQueue {
         }
         // Replace the throughput estimate only if bytes were waiting throughout the interval, since only then
         // does it show the uplink's capacity.
-        if self.held_since.is_some_and(|since| since <= self.period_began) {
+        if self.paused_since.is_some_and(|since| since <= self.period_began) {
             self.ahead = acked_in_period * horizon / elapsed;
         }
         self.period_began = now;
@@ -97,10 +97,10 @@ impl SendQueue {
         let unacked = (self.written - pending as u64).saturating_sub(self.acked);
         let room = (AHEAD_BYTES_MIN as u64 + self.ahead).saturating_sub(unacked);
         if self.sampled_at.is_none() || room >= pending as u64 {
-            self.held_since = None;
+            self.paused_since = None;
             return pending;
         }
-        self.held_since.get_or_insert(now);
+        self.paused_since.get_or_insert(now);
         room as usize
     }
 
@@ -112,7 +112,7 @@ impl SendQueue {
         if !self.is_waiting() {
             return None;
         }
-        Some(match self.held_since {
+        Some(match self.paused_since {
             None => Mono(sampled_at.max(progress_at).0 + every_micros),
             // Sample the send queue at once when writing has just been paused, and then at growing intervals.
             Some(since) if sampled_at < since => since,

@@ -29,14 +29,14 @@ const SMALL_BYTES_MAX: u32 = 4 << 10;
 
 /// An amount of messages in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Flight {
+pub struct InFlightAmount {
     /// The number of messages.
     pub messages: u64,
     /// The total size of the messages.
     pub bytes: u64,
 }
 
-impl Flight {
+impl InFlightAmount {
     fn max(self, other: Self) -> Self {
         Self { messages: self.messages.max(other.messages), bytes: self.bytes.max(other.bytes) }
     }
@@ -69,10 +69,10 @@ impl BaseRtt {
 /// acknowledgement.
 #[derive(Clone, Debug)]
 pub(crate) struct AdaptiveWindow {
-    floor: Flight,
-    limit: Flight,
+    floor: InFlightAmount,
+    limit: InFlightAmount,
     /// The largest window size that an acknowledgement has suggested in the current measuring period.
-    best: Flight,
+    best: InFlightAmount,
     round_began: Mono,
     /// Whether the window has blocked a message in this measuring period, or the uplink was saturated. Only
     /// then may the window shrink: otherwise the measured rate is that of the devices, not of the uplink.
@@ -85,10 +85,10 @@ pub(crate) struct AdaptiveWindow {
 impl AdaptiveWindow {
     /// Creates a window that always allows `messages_min` messages in flight, if their bytes fit.
     pub(crate) fn new(messages_min: u16) -> Self {
-        let floor = Flight { messages: messages_min.into(), bytes: BYTES_MIN };
+        let floor = InFlightAmount { messages: messages_min.into(), bytes: BYTES_MIN };
         Self {
             floor,
-            limit: Flight { bytes: BYTES_INITIAL, ..floor },
+            limit: InFlightAmount { bytes: BYTES_INITIAL, ..floor },
             best: floor,
             round_began: Mono::default(),
             is_limiting: false,
@@ -99,7 +99,13 @@ impl AdaptiveWindow {
 
     /// Whether a message of `bytes` may join those in flight. An urgent one may exceed the window by a
     /// quarter, so that it need not wait for an acknowledgement.
-    pub(crate) fn allows(&mut self, in_flight: Flight, bytes: u32, is_urgent: bool, now: Mono) -> bool {
+    pub(crate) fn allows(
+        &mut self,
+        in_flight: InFlightAmount,
+        bytes: u32,
+        is_urgent: bool,
+        now: Mono,
+    ) -> bool {
         // Check whether the base round-trip time is outdated. If so, the window drains, to measure it without
         // queueing.
         let is_stale = !self.is_measuring && self.base.is_some_and(|base| base.is_stale(bytes, now));
@@ -108,8 +114,10 @@ impl AdaptiveWindow {
             return true;
         }
         if is_urgent {
-            return self
-                .has_room(Flight { messages: in_flight.messages * 4 / 5, bytes: in_flight.bytes * 4 / 5 });
+            return self.has_room(InFlightAmount {
+                messages: in_flight.messages * 4 / 5,
+                bytes: in_flight.bytes * 4 / 5,
+            });
         }
         let has_room = self.has_room(in_flight);
         self.is_limiting |= !has_room;
@@ -117,13 +125,13 @@ impl AdaptiveWindow {
     }
 
     /// Whether the window is larger than `in_flight`.
-    pub(crate) fn has_room(&self, in_flight: Flight) -> bool {
+    pub(crate) fn has_room(&self, in_flight: InFlightAmount) -> bool {
         in_flight.messages < self.limit.messages && in_flight.bytes < self.limit.bytes
     }
 
     /// Resizes the window by the delivery rate that an acknowledgement shows. The message had `bytes`, and
     /// was acknowledged after `rtt_micros`. `flight`: what was in flight when it was sent, itself included.
-    pub(crate) fn acknowledged(&mut self, flight: Flight, bytes: u32, rtt_micros: u64, now: Mono) {
+    pub(crate) fn acknowledged(&mut self, flight: InFlightAmount, bytes: u32, rtt_micros: u64, now: Mono) {
         let rtt = rtt_micros.max(1);
         let base = self.update_base(rtt, bytes, now);
         // Compute the time whose worth of bytes the window should allow: two base round trips plus slack.
@@ -139,7 +147,7 @@ impl AdaptiveWindow {
         }
         // Estimate the window from the delivery rate, with few spare messages: a lost connection resends them all.
         let estimate =
-            Flight { messages: flight.messages * 3 * base / rtt, bytes: flight.bytes * target / rtt };
+            InFlightAmount { messages: flight.messages * 3 * base / rtt, bytes: flight.bytes * target / rtt };
         self.is_limiting |= rtt > target;
         self.best = self.best.max(estimate);
         self.limit = self.limit.max(estimate);
@@ -168,7 +176,7 @@ impl AdaptiveWindow {
     /// Shrinks the window to at most its initial size and forgets the measurements, because the next
     /// connection may take another route.
     pub(crate) fn restart(&mut self) {
-        self.limit = Flight { bytes: self.limit.bytes.min(BYTES_INITIAL), ..self.floor };
+        self.limit = InFlightAmount { bytes: self.limit.bytes.min(BYTES_INITIAL), ..self.floor };
         self.best = self.floor;
         self.base = None;
         self.is_limiting = false;

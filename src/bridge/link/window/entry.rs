@@ -1,11 +1,11 @@
 //! One delivery in the window.
 
-use tidegate_model::link::retained::RESENT_VALUE;
+use tidegate_model::bridge::retained::RESENT_VALUE;
 use tidegate_model::{Delivery, DeliveryId, Message, MessageHead, Mono, Priority};
 
-use super::adaptive::Flight;
+use super::adaptive::InFlightAmount;
 use crate::link::age_limit;
-use crate::link::rejections::{Kind, State};
+use crate::link::rejections::{PublishKind, SuspicionState};
 
 /// A message or pack in the window: waiting to be sent, or for the central broker's acknowledgement.
 #[derive(Clone, Debug)]
@@ -24,9 +24,9 @@ pub struct Entry {
     pub(super) sequence: u64,
     pub(super) first_sequence: u64,
     /// The messages and bytes in flight when this entry was most recently sent, itself included.
-    pub(super) flight: Flight,
+    pub(super) flight: InFlightAmount,
     pub(super) stream_end: u64,
-    pub(super) state: State,
+    pub(super) state: SuspicionState,
 }
 
 impl Entry {
@@ -52,15 +52,15 @@ impl Entry {
             sent_at: Mono::default(),
             sequence: 0,
             first_sequence: 0,
-            flight: Flight::default(),
+            flight: InFlightAmount::default(),
             stream_end: 0,
-            state: State::Normal,
+            state: SuspicionState::Normal,
         }
     }
 
     /// The entry for `delivery`, which the local broker has queued under `id`.
     #[inline]
-    pub(crate) fn of(priority: Priority, id: DeliveryId, delivery: Delivery) -> Self {
+    pub(crate) fn from_delivery(priority: Priority, id: DeliveryId, delivery: Delivery) -> Self {
         let is_exempt_from_age_max = age_limit::is_exempt(&delivery);
         let is_resent_value = delivery.subscription_ids.is_some_and(|ids| ids.contains(&RESENT_VALUE));
         Self {
@@ -138,11 +138,11 @@ impl Entry {
         self.stream_end
     }
 
-    pub(in crate::link) fn state(&self) -> &State {
+    pub(in crate::link) fn state(&self) -> &SuspicionState {
         &self.state
     }
 
-    pub(in crate::link) fn kind(&self) -> Kind {
-        Kind::Acknowledged { retain: self.retain }
+    pub(in crate::link) fn kind(&self) -> PublishKind {
+        PublishKind::Acknowledged { retain: self.retain }
     }
 }

@@ -6,7 +6,7 @@
 use tidegate_model::Priority;
 
 use super::{Entry, Window};
-use crate::link::rejections::State;
+use crate::link::rejections::SuspicionState;
 
 impl Window {
     /// Holds all deliveries of low priority that are not in flight.
@@ -21,7 +21,7 @@ impl Window {
         let rank = |entry: &Entry| (entry.first_sequence == 0, entry.first_sequence);
         for entry in self.take_if(is_held) {
             let place = self.held.partition_point(|other| rank(other) <= rank(&entry));
-            self.held.insert(place, Entry { state: State::Normal, ..entry });
+            self.held.insert(place, Entry { state: SuspicionState::Normal, ..entry });
         }
     }
 

@@ -3,12 +3,12 @@
 use tidegate_model::Priority;
 
 use super::{Entry, Overtaker, SPREAD_MAX, Window};
-use crate::requests::Tag;
+use crate::requests::MessageTag;
 
 impl Window {
     /// The tag of the oldest delivery of this priority on this topic, if it may be sent now. Deliveries that
     /// are suspended after repeated failures are ignored.
-    pub(crate) fn oldest_on(&mut self, priority: Priority, topic: &str) -> Option<Tag> {
+    pub(crate) fn oldest_on(&mut self, priority: Priority, topic: &str) -> Option<MessageTag> {
         let is_on = |entry: &Entry| {
             entry.priority == priority && !entry.state.is_suspended() && entry.message.topic() == topic
         };
@@ -26,12 +26,12 @@ impl Window {
             }
         };
         let position = self.base + index as u64;
-        self.slot(position).filter(|entry| !self.must_wait(entry)).map(|_| Tag(position))
+        self.slot(position).filter(|entry| !self.must_wait(entry)).map(|_| MessageTag(position))
     }
 
     /// Selects the delivery that [`oldest_on`](Self::oldest_on) has found to be sent next, and returns it if
     /// it fits into the window.
-    pub(crate) fn peek_at(&mut self, tag: Tag) -> Option<&Entry> {
+    pub(crate) fn peek_at(&mut self, tag: MessageTag) -> Option<&Entry> {
         self.overtaker = Some(Overtaker::Chosen(tag.0));
         self.slot(tag.0).filter(|entry| self.has_room_for(entry))
     }

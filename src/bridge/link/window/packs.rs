@@ -3,12 +3,12 @@
 use tidegate_model::Message;
 
 use super::Window;
-use crate::requests::Tag;
+use crate::requests::MessageTag;
 
 impl Window {
     /// Stores the newly built `pack` in the empty entry that has reserved its turn and is in flight with this
     /// tag, and adds its size to the bytes in flight.
-    pub(crate) fn fill_placeholder(&mut self, tag: Tag, pack: Message) {
+    pub(crate) fn fill_placeholder(&mut self, tag: MessageTag, pack: Message) {
         let Some(entry) = self.sent_mut(tag) else { return };
         debug_assert!(entry.is_pack && entry.message.payload().is_empty(), "I6: a pack replaces no delivery");
         let added = u64::from(pack.size() - entry.message.size());
@@ -18,7 +18,7 @@ impl Window {
     }
 
     /// Whether the message in flight with this tag is a pack.
-    pub(crate) fn is_pack(&self, tag: Tag) -> bool {
+    pub(crate) fn is_pack(&self, tag: MessageTag) -> bool {
         self.sent(tag).is_some_and(|entry| entry.is_pack)
     }
 

@@ -1,10 +1,10 @@
-//! The window counts its entries by their [`State`], and does not send those that are suspended. They keep their
+//! The window counts its entries by their [`SuspicionState`], and does not send those that are suspended. They keep their
 //! slots, so that they go first when they are tried again.
 
 use super::{Entry, Window};
 use crate::config::LinkConfig;
-use crate::link::rejections::State;
-use crate::requests::Tag;
+use crate::link::rejections::SuspicionState;
+use crate::requests::MessageTag;
 
 /// Once the window's entries use `inflight_bytes_max` divided by this, the local broker may be withholding a
 /// large message that does not fit. Fewer bytes seldom keep a message out.
@@ -33,7 +33,11 @@ impl Window {
     }
 
     /// Applies `change` to the state of the entry with this tag, and returns the new state.
-    pub(crate) fn change_state(&mut self, tag: Tag, change: impl FnOnce(State) -> State) -> Option<&State> {
+    pub(crate) fn change_state(
+        &mut self,
+        tag: MessageTag,
+        change: impl FnOnce(SuspicionState) -> SuspicionState,
+    ) -> Option<&SuspicionState> {
         let index = self.index_of(tag)?;
         let before = std::mem::take(&mut self.slots.get_mut(index)?.as_mut()?.state);
         self.uncount(tag, &before);
@@ -48,10 +52,10 @@ impl Window {
 
     /// Adds a failed delivery again that was left in the local broker's queue while later ones were tried.
     /// `first_sequence` is the send number of its original first send.
-    pub(crate) fn push_returned(&mut self, entry: Entry, state: State, first_sequence: u64) {
+    pub(crate) fn push_returned(&mut self, entry: Entry, state: SuspicionState, first_sequence: u64) {
         self.unsettled[entry.priority as usize] += 1;
         self.waiting[entry.priority as usize] += 1;
-        self.count(Tag(self.end()), &state);
+        self.count(MessageTag(self.end()), &state);
         self.slots.push_back(Some(Entry { state, first_sequence, ..entry }));
     }
 
@@ -59,26 +63,26 @@ impl Window {
     /// another message is suspended. Returns `false` if overtaking was already allowed.
     pub(crate) fn release_topics(&mut self) -> bool {
         self.next = self.base;
-        std::mem::take(&mut self.holds_topics)
+        std::mem::take(&mut self.blocks_topics)
     }
 
     /// Adds the entry with this tag to the window's totals of suspect and suspended messages, as `state`
     /// says.
-    fn count(&mut self, tag: Tag, state: &State) {
+    fn count(&mut self, tag: MessageTag, state: &SuspicionState) {
         if state.is_isolating() {
             self.isolating += 1;
         }
         if state.is_in_quarantine() {
             self.quarantined += 1;
         }
-        if *state == State::Deferred {
+        if *state == SuspicionState::Deferred {
             self.deferred.push(tag);
-            self.holds_topics = true;
+            self.blocks_topics = true;
         }
     }
 
     #[inline(never)]
-    pub(super) fn uncount(&mut self, tag: Tag, state: &State) {
+    pub(super) fn uncount(&mut self, tag: MessageTag, state: &SuspicionState) {
         if state.is_isolating() {
             self.isolating -= 1;
         }
@@ -100,7 +104,7 @@ impl Window {
     #[inline(never)]
     fn is_behind_deferred(&self, entry: &Entry) -> bool {
         let mut deferred = self.deferred.iter().filter_map(|tag| self.get(*tag));
-        (self.holds_topics && !entry.state.is_retry())
+        (self.blocks_topics && !entry.state.is_retry())
             && deferred.any(|other| other.message.topic_bytes() == entry.message.topic_bytes())
     }
 }

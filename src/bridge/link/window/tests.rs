@@ -38,7 +38,7 @@ fn what_is_sent_again_keeps_order_and_tag_and_is_marked() {
         window.push(entry(n));
     }
     assert_eq!(send_all(&mut window), [(1, 0, false), (2, 1, false), (3, 2, false)]);
-    assert_eq!(window.settle(Tag(1)).unwrap().delivery.get(), 2);
+    assert_eq!(window.settle(MessageTag(1)).unwrap().delivery.get(), 2);
     window.rewind(10);
     window.push(entry(4));
     assert_eq!(send_all(&mut window), [(1, 0, true), (3, 2, true), (4, 3, false)]);
@@ -51,10 +51,10 @@ fn the_run_is_contiguous_so_that_a_late_first_acknowledgement_holds_the_rest() {
         window.push(entry(n));
     }
     assert_eq!(send_all(&mut window).len(), 3);
-    window.settle(Tag(1)).unwrap();
-    window.settle(Tag(2)).unwrap();
+    window.settle(MessageTag(1)).unwrap();
+    window.settle(MessageTag(2)).unwrap();
     assert!(window.peek().is_none());
-    window.settle(Tag(0)).unwrap();
+    window.settle(MessageTag(0)).unwrap();
     assert_eq!(send_all(&mut window).len(), 2);
 }
 
@@ -80,12 +80,12 @@ fn a_stretched_window_lets_others_pass_a_message_that_is_never_answered() {
         window.push(entry(n));
     }
     send_all(&mut window);
-    window.settle(Tag(1)).unwrap();
-    window.settle(Tag(2)).unwrap();
+    window.settle(MessageTag(1)).unwrap();
+    window.settle(MessageTag(2)).unwrap();
     assert!(window.peek().is_none());
     window.stretch();
     assert_eq!(send_all(&mut window), [(4, 3, false), (5, 4, false)], "two beside the one that waits");
-    assert_eq!(window.oldest(), Some((Tag(0), Mono(0))));
+    assert_eq!(window.oldest(), Some((MessageTag(0), Mono(0))));
     window.rewind(3);
     assert_eq!(send_all(&mut window).len(), 1, "the next connection starts as always");
 }
@@ -102,11 +102,11 @@ fn a_delivery_that_is_deferred_holds_up_its_own_topic_alone() {
     }
     window.peek().unwrap();
     let (tag, _) = window.send(Mono(0));
-    window.change_state(tag, |_| State::Deferred);
+    window.change_state(tag, |_| SuspicionState::Deferred);
     window.rewind(10);
     assert_eq!(send_all(&mut window), [(3, 2, false), (5, 4, false)]);
-    window.settle(Tag(2)).unwrap();
-    window.change_state(tag, |_| State::Resumed);
+    window.settle(MessageTag(2)).unwrap();
+    window.change_state(tag, |_| SuspicionState::Resumed);
     assert_eq!((window.deferred(), window.isolating()), (0, 1));
     assert_eq!(send_all(&mut window), [(1, 0, true), (2, 1, false), (4, 3, false)]);
 }
@@ -118,7 +118,7 @@ fn what_the_central_broker_rejected_for_now_goes_next_and_the_rest_is_not_repeat
         window.push(entry(n));
     }
     send_all(&mut window);
-    window.put_back(Tag(1));
+    window.put_back(MessageTag(1));
     window.push(entry(5));
     assert_eq!(window.in_flight(), 3);
     assert_eq!(send_all(&mut window), [(2, 1, false), (5, 4, false)]);
@@ -131,9 +131,9 @@ fn an_acknowledgement_for_what_this_connection_has_not_sent_settles_nothing() {
         window.push(entry(n));
     }
     send_all(&mut window);
-    assert!(window.settle(Tag(1)).is_none() && window.settle(Tag(9)).is_none());
+    assert!(window.settle(MessageTag(1)).is_none() && window.settle(MessageTag(9)).is_none());
     window.rewind(1);
-    assert!(window.settle(Tag(0)).is_none(), "it waits to be sent again");
+    assert!(window.settle(MessageTag(0)).is_none(), "it waits to be sent again");
     assert_eq!(window.unsettled(), 2);
 }
 
@@ -150,7 +150,7 @@ fn after_a_reconnect_a_higher_priority_overtakes_what_is_resent() {
     window.rewind(4);
     window.push(high(5));
     assert_eq!(send_all(&mut window), [(4, 3, true), (5, 4, false), (1, 0, true), (2, 1, true)]);
-    assert_eq!(window.oldest().map(|(tag, _)| tag), Some(Tag(3)), "in the order of this connection");
+    assert_eq!(window.oldest().map(|(tag, _)| tag), Some(MessageTag(3)), "in the order of this connection");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn a_higher_priority_overtakes_at_most_one_window_long() {
         window.push(Entry { priority: Priority::High, ..entry(n) });
     }
     for (_, tag, _) in send_all(&mut window) {
-        window.settle(Tag(tag)).unwrap();
+        window.settle(MessageTag(tag)).unwrap();
     }
     assert_eq!(send_all(&mut window), [(1, 0, true)]);
 }
@@ -177,13 +177,13 @@ proptest! {
         let mut next = 1u16;
         let mut first_sends = vec![];
         let mut settled = vec![];
-        let mut in_flight: Vec<Tag> = vec![];
+        let mut in_flight: Vec<MessageTag> = vec![];
         for op in ops {
             match op {
                 0 | 1 => { window.push(entry(next)); next += 1; }
                 2 => for (delivery, tag, duplicate) in send_all(&mut window) {
                     if !duplicate { first_sends.push(delivery); }
-                    in_flight.push(Tag(tag));
+                    in_flight.push(MessageTag(tag));
                 },
                 3 => if let Some(tag) = in_flight.pop() { settled.push(window.settle(tag).unwrap().delivery.get()); },
                 4 => if !in_flight.is_empty() { settled.push(window.settle(in_flight.remove(0)).unwrap().delivery.get()); },
@@ -194,7 +194,7 @@ proptest! {
         }
         prop_assert!(first_sends.is_sorted());
         while window.unsettled() > 0 {
-            in_flight.extend(send_all(&mut window).iter().map(|s| Tag(s.1)));
+            in_flight.extend(send_all(&mut window).iter().map(|s| MessageTag(s.1)));
             settled.extend(in_flight.drain(..).map(|tag| window.settle(tag).unwrap().delivery.get()));
         }
         settled.sort_unstable();

@@ -4,8 +4,10 @@
 use tidegate_model::{ClientEvent, Mono, Now, Priority, Random, Wall};
 
 use crate::config::{LinkConfig, Rule};
-use crate::link::{Link, Transport};
-use crate::requests::{Cause, Outcome, Request, SessionPresence, Terms};
+use crate::link::{Link, TransportCommand};
+use crate::requests::{
+    DisconnectCause, SessionPresence, UpstreamCapabilities, UpstreamOutcome, UpstreamRequest,
+};
 use crate::status::LinkState;
 
 const SECOND: u64 = 1_000;
@@ -153,7 +155,7 @@ impl Site {
     fn pump(&mut self) {
         let now = self.clock();
         while let Some(request) = self.link.poll_send(now) {
-            if let Request::Probe = request {
+            if let UpstreamRequest::Ping = request {
                 self.alive_at = Some(self.now + TRIP);
             }
         }
@@ -161,13 +163,13 @@ impl Site {
             self.dialing = None;
             self.lost_at = None;
             self.alive_at = None;
-            if let Transport::Connect(address) = wish {
+            if let TransportCommand::Connect(address) = wish {
                 let is_skipped = self.by_the_clock && std::mem::take(&mut self.has_asked);
                 let (at, is_there) = if is_skipped { (self.now, false) } else { self.reach(address) };
                 self.dialing = Some((at, address, is_there));
             }
         }
-        if self.link.poll_probe(now).is_some() {
+        if self.link.poll_health_check(now).is_some() {
             self.looking = Some(self.reach(0));
         }
         while self.link.poll_local().is_some() || self.link.poll_notice().is_some() {}
@@ -183,13 +185,17 @@ impl Site {
             };
         }
         if let Some((_, is_well)) = self.looking.take_if(|(at, _)| *at <= self.now) {
-            return self.link.handle_probe((!is_well).then(|| (Cause::Unreachable, "away".into())), 0, now);
+            return self.link.handle_health_check(
+                (!is_well).then(|| (DisconnectCause::Unreachable, "away".into())),
+                0,
+                now,
+            );
         }
         if self.alive_at.take_if(|at| *at <= self.now).is_some() {
-            return self.link.handle_outcome(Outcome::Alive, now);
+            return self.link.handle_outcome(UpstreamOutcome::Alive, now);
         }
         if self.lost_at.take_if(|at| *at <= self.now).is_some() {
-            return self.link.handle_outcome(Outcome::over(Cause::Closed, "lost"), now);
+            return self.link.handle_outcome(UpstreamOutcome::over(DisconnectCause::Closed, "lost"), now);
         }
         self.link.handle_timeout(now);
     }
@@ -198,14 +204,17 @@ impl Site {
         let now = self.clock();
         self.link.handle_connecting();
         self.link.handle_connected(now);
-        let terms = Terms { memory: SessionPresence::Unwanted, ..Terms::default() };
-        self.link.handle_outcome(Outcome::Welcome(terms), now);
+        let terms = UpstreamCapabilities {
+            session_presence: SessionPresence::Unwanted,
+            ..UpstreamCapabilities::default()
+        };
+        self.link.handle_outcome(UpstreamOutcome::LoginAccepted(terms), now);
         if self.link.state() != LinkState::Subscribing {
             self.has_asked = true;
             return;
         }
         let before = std::mem::replace(&mut self.in_use, address);
-        self.link.handle_outcome(Outcome::Ready, now);
+        self.link.handle_outcome(UpstreamOutcome::Ready, now);
         let cut = next_outage(&self.uplink, self.now, NOTICED) + NOTICED;
         let death = if address == 0 { next_outage(&self.failover, self.now, 0) } else { YEAR };
         self.lost_at = Some(cut.min(death));

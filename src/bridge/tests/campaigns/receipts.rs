@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tidegate_model::pack::{Outcome, Pack, Receipt, Rejected};
+use tidegate_model::pack::{Pack, Receipt, ReceiptOutcome, RejectedMessages};
 use tidegate_model::status::ReceiptStatus;
 
 use super::cloud::PACK_TOPIC;
@@ -101,14 +101,14 @@ impl Fleet {
         self.loses > 0 && self.jitter.between(1, self.loses) == 1
     }
 
-    fn unpack(&mut self, site: usize, mut pack: Pack) -> Outcome {
+    fn unpack(&mut self, site: usize, mut pack: Pack) -> ReceiptOutcome {
         let sequence = pack.head.sequence.unwrap();
         let cloud = &mut self.sites[site].cloud;
         let next = self.taken.get(&(site, sequence.stream)).map(|last| last + 1);
         if let Some(reason) = self.not_now {
-            return Outcome::NotNow(reason.into());
+            return ReceiptOutcome::NotNow(reason.into());
         } else if !sequence.first && next != Some(sequence.number) {
-            return Outcome::OutOfSequence;
+            return ReceiptOutcome::OutOfSequence;
         }
         let mut rejected = Vec::new();
         let mut index = 0;
@@ -116,20 +116,20 @@ impl Fleet {
         pack.entries.retain(|entry| {
             let is_forbidden =
                 has_number && self.forbidden.iter().any(|n| entry.payload.starts_with(&n.to_be_bytes()));
-            is_forbidden.then(|| Rejected::add(&mut rejected, index, "ACL"));
+            is_forbidden.then(|| RejectedMessages::add(&mut rejected, index, "ACL"));
             index += 1;
             !is_forbidden
         });
         let before = cloud.order.len();
         let is_piece = pack.piece.is_some();
         if !pack.entries.is_empty() && !cloud.take_pack(pack, self.now) {
-            return Outcome::StartAgain;
+            return ReceiptOutcome::StartAgain;
         }
         if is_piece || cloud.order.len() > before {
             self.packs.1 -= 1;
         }
         self.taken.insert((site, sequence.stream), sequence.number);
-        Outcome::Taken(rejected)
+        ReceiptOutcome::Taken(rejected)
     }
 
     fn status(&self) -> ReceiptStatus {

@@ -5,7 +5,7 @@ use tidegate_model::Random;
 use super::cloud::Refusal;
 use super::world::config;
 use super::*;
-use crate::config::Protocol;
+use crate::config::MqttVersion;
 
 const HOUR: u64 = 3_600 * SECOND;
 
@@ -172,7 +172,7 @@ fn the_window_in_front_of_a_bad_message_is_not_sent_again_at_each_try() {
 #[test]
 fn a_link_of_mqtt_311_finds_them_too() {
     let mut old = config(100, 0);
-    old.protocol = Protocol::V4;
+    old.protocol = MqttVersion::V4;
     let bad = [500, 501];
     let mut world = World::new(old, Habits { version: 4, ..Habits::default() }, messages(), &bad);
     world.run(HOUR);

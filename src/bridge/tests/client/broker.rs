@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use tidegate_model::api::{Connected, PublishRequest, SubscribeFilter, SubscribeOutcome};
+use tidegate_model::api::{ConnectAck, PublishRequest, SubscribeFilter, SubscribeOutcome};
 use tidegate_model::{
     ClientCommand, ClientEvent, CloseReason, ConnectRequest, Delivery, DeliveryId, LinkCommand, Message,
     MessageHead, PublishOutcome, Qos, ReplyTag,
@@ -161,9 +161,9 @@ impl State {
             ClientCommand::Connect(request) => {
                 self.window = usize::from(request.receive_max);
                 self.connects.push(*request);
-                self.send(ClientEvent::Connected(Box::new(Connected {
+                self.send(ClientEvent::Connected(Box::new(ConnectAck {
                     session_present: true,
-                    ..Connected::default()
+                    ..ConnectAck::default()
                 })));
                 self.deliver();
             }
@@ -184,12 +184,12 @@ impl State {
             ClientCommand::Link(LinkCommand::DeadLetter { delivery, .. }) => {
                 self.on_settled(delivery.get(), false)
             }
-            ClientCommand::Link(LinkCommand::Account(account)) => {
+            ClientCommand::Link(LinkCommand::ReportOutflow(account)) => {
                 if let Some(delivery) = account.delivery {
                     self.on_settled(delivery.get(), true);
                 }
             }
-            ClientCommand::Link(LinkCommand::Remember { .. })
+            ClientCommand::Link(LinkCommand::SaveState { .. })
             | ClientCommand::Link(LinkCommand::Retained(_) | LinkCommand::DiscardedIncoming) => {}
             ClientCommand::Sync { tag } | ClientCommand::Link(LinkCommand::Echo { tag }) => {
                 self.send(ClientEvent::Synced { tag });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::bridge::VIA_PROPERTY;
 use tidegate_model::{PublishOutcome, Qos, ReplyTag};
 
 use super::upstream::Upstream;
@@ -34,8 +34,8 @@ async fn an_inbound_message_is_acknowledged_after_the_local_commit() {
 
 #[tokio::test]
 async fn a_commit_that_comes_after_a_reconnect_acknowledges_nothing_on_the_new_connection() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(with_inbound(config(Protocol::V4, upstream.port())));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(with_inbound(config(MqttVersion::V4, upstream.port())));
     link.broker.with(|b| b.hold_commits = true);
     let mut peer = upstream.login_subscribed(false).await;
     peer.send(0x02, "down/a", 1, &[], b"old").await;
@@ -66,10 +66,10 @@ async fn nothing_is_published_before_the_subscription_is_granted() {
             assert_eq!(peer.read_within(Duration::from_millis(40)).await, None, "it waits for SUBACK");
             let options = subscribe.body.last().unwrap();
             // No Local, Retain As Published, only when new, QoS 1.
-            assert_eq!(*options, if protocol == Protocol::V5 { 0b0001_1101 } else { 1 });
+            assert_eq!(*options, if protocol == MqttVersion::V5 { 0b0001_1101 } else { 1 });
             assert!(String::from_utf8_lossy(&subscribe.body).contains("down/#"));
             let mut ack = subscribe.body[..2].to_vec();
-            if protocol == Protocol::V5 {
+            if protocol == MqttVersion::V5 {
                 ack.push(0);
             }
             ack.push(1);
@@ -86,8 +86,8 @@ async fn nothing_is_published_before_the_subscription_is_granted() {
 
 #[tokio::test]
 async fn a_suback_that_never_comes_does_not_hold_messages_up() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(with_short_ack_timeout(with_inbound(config(Protocol::V4, upstream.port()))));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(with_short_ack_timeout(with_inbound(config(MqttVersion::V4, upstream.port()))));
     link.broker.enqueue_numbers(0..1);
     let mut peer = upstream.login().await;
     peer.expect(8).await;
@@ -99,8 +99,8 @@ async fn a_suback_that_never_comes_does_not_hold_messages_up() {
 
 #[tokio::test]
 async fn a_refused_filter_is_counted_and_the_way_up_stays_open() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(with_inbound(config(Protocol::V5, upstream.port())));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(with_inbound(config(MqttVersion::V5, upstream.port())));
     link.broker.enqueue_numbers(0..1);
     let mut peer = upstream.login().await;
     peer.answer_subscribe(&[0x87]).await;
@@ -113,8 +113,8 @@ async fn a_refused_filter_is_counted_and_the_way_up_stays_open() {
 
 #[tokio::test]
 async fn properties_retain_and_expiry_come_down_with_a_message() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let mut config = with_inbound(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let mut config = with_inbound(config(MqttVersion::V5, upstream.port()));
     config.inbound[0].retain = true;
     let link = Running::start(config);
     let mut peer = upstream.login_subscribed(false).await;
@@ -138,8 +138,8 @@ async fn properties_retain_and_expiry_come_down_with_a_message() {
 
 #[tokio::test]
 async fn a_message_that_has_crossed_this_gateway_is_acknowledged_and_dropped() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(with_inbound(config(Protocol::V5, upstream.port())));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(with_inbound(config(MqttVersion::V5, upstream.port())));
     let mut peer = upstream.login_subscribed(false).await;
     for (id, gateway) in [(1, "gw"), (2, "other")] {
         let mut via = vec![0x26, 0, VIA_PROPERTY.len() as u8];
@@ -156,8 +156,8 @@ async fn a_message_that_has_crossed_this_gateway_is_acknowledged_and_dropped() {
 
 #[tokio::test]
 async fn messages_that_no_rule_lets_in_are_acknowledged_and_counted() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let mut open = with_inbound(config(Protocol::V4, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let mut open = with_inbound(config(MqttVersion::V4, upstream.port()));
     open.inbound.push(Rule { filter: "wild/#".into(), retain: false, ..Rule::default() });
     let link = Running::start(open);
     let mut peer = upstream.login().await;
@@ -173,8 +173,8 @@ async fn messages_that_no_rule_lets_in_are_acknowledged_and_counted() {
 
 #[tokio::test]
 async fn the_parent_level_of_a_filter_is_never_answered_with_an_error() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(with_inbound(config(Protocol::V5, upstream.port())));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(with_inbound(config(MqttVersion::V5, upstream.port())));
     let mut peer = upstream.login_subscribed(false).await;
     peer.send(0x02, "down", 1, &[], b"").await;
     assert_eq!(peer.expect(4).await.body, [0, 1]);
@@ -183,8 +183,8 @@ async fn the_parent_level_of_a_filter_is_never_answered_with_an_error() {
 
 #[tokio::test]
 async fn a_message_that_finds_no_room_is_offered_again_and_not_acknowledged_meanwhile() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(with_inbound(config(Protocol::V5, upstream.port())));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(with_inbound(config(MqttVersion::V5, upstream.port())));
     link.broker.with(|b| b.outcome = Some(PublishOutcome::QuotaExceeded));
     let mut peer = upstream.login_subscribed(false).await;
     peer.send(0x02, "down/a", 1, &[], b"1").await;
@@ -202,8 +202,8 @@ async fn a_message_that_finds_no_room_is_offered_again_and_not_acknowledged_mean
 
 #[tokio::test]
 async fn a_topic_that_the_local_broker_refuses_is_acknowledged_all_the_same() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(with_inbound(config(Protocol::V5, upstream.port())));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(with_inbound(config(MqttVersion::V5, upstream.port())));
     link.broker.with(|b| b.outcome = Some(PublishOutcome::TopicInvalid));
     let mut peer = upstream.login_subscribed(false).await;
     peer.send(0x02, "down/a", 1, &[], b"").await;
@@ -233,8 +233,8 @@ async fn qos_2_from_an_old_subscription_completes_also_across_a_reconnect() {
 
 #[tokio::test]
 async fn qos_0_comes_down_as_qos_0() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(with_inbound(config(Protocol::V4, upstream.port())));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(with_inbound(config(MqttVersion::V4, upstream.port())));
     let mut peer = upstream.login_subscribed(false).await;
     peer.send(0, "down/a", 0, &[], b"x").await;
     link.broker.until("published", |b| b.published.len() == 1).await;
@@ -246,8 +246,8 @@ async fn qos_0_comes_down_as_qos_0() {
 
 #[tokio::test]
 async fn a_flood_from_upstream_is_taken_at_the_pace_of_the_local_commits() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let mut narrow = with_inbound(config(Protocol::V4, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let mut narrow = with_inbound(config(MqttVersion::V4, upstream.port()));
     narrow.inbound_window = 10;
     let link = Running::start(narrow);
     link.broker.with(|b| b.hold_commits = true);
@@ -273,8 +273,8 @@ async fn a_flood_from_upstream_is_taken_at_the_pace_of_the_local_commits() {
 
 #[tokio::test]
 async fn one_commit_of_many_small_messages_answers_for_all_of_them() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let wide = LinkConfig { inbound_window: 2_000, ..with_inbound(config(Protocol::V4, upstream.port())) };
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let wide = LinkConfig { inbound_window: 2_000, ..with_inbound(config(MqttVersion::V4, upstream.port())) };
     let link = Running::start(wide);
     link.broker.with(|b| b.hold_commits = true);
     let mut peer = upstream.login_subscribed(false).await;
@@ -292,7 +292,7 @@ async fn one_commit_of_many_small_messages_answers_for_all_of_them() {
 
 #[tokio::test]
 async fn a_message_that_cannot_be_taken_in_is_answered_and_named_and_the_link_goes_on() {
-    for protocol in [Protocol::V4, Protocol::V5] {
+    for protocol in [MqttVersion::V4, MqttVersion::V5] {
         let upstream = Upstream::start(protocol).await;
         let mut narrow = with_inbound(config(protocol, upstream.port()));
         narrow.packet_bytes_max = 1024;
@@ -300,7 +300,7 @@ async fn a_message_that_cannot_be_taken_in_is_answered_and_named_and_the_link_go
         let mut peer = upstream.login_subscribed(false).await;
         peer.send(0x02, "down/firmware", 1, &[], &[0; 16_000]).await;
         // An abbreviation that nobody granted.
-        let alias: &[u8] = if protocol == Protocol::V5 { &[0x23, 0, 1] } else { &[] };
+        let alias: &[u8] = if protocol == MqttVersion::V5 { &[0x23, 0, 1] } else { &[] };
         peer.send(0x02, "", 2, alias, b"").await;
         peer.send(0x02, "down/a", 3, &[], b"fits").await;
         for id in 1..=3 {

@@ -7,16 +7,16 @@ use super::cases_failover::{numbers, standby_in_use};
 use super::upstream::{Peer, Published, Upstream};
 use super::*;
 use crate::config;
-use crate::config::standbys::Standbys;
+use crate::config::standbys::StandbyKind;
 
 /// One of several central brokers. The others stand in for it in this order.
 fn one_of(primary: &Upstream, others: &[&Upstream]) -> LinkConfig {
-    let one = config(Protocol::V5, primary.port());
+    let one = config(MqttVersion::V5, primary.port());
     let address = |other: &&Upstream| Address { port: other.port(), ..one.addresses[0].clone() };
     LinkConfig {
         addresses: std::iter::once(&primary).chain(others).map(address).collect(),
-        standbys: Standbys::Others,
-        upstream: Some(config::Upstream { name: "a".into(), weight: 1, ..config::Upstream::default() }),
+        standbys: StandbyKind::OtherShards,
+        upstream: Some(config::ShardConfig { name: "a".into(), weight: 1, ..config::ShardConfig::default() }),
         down_after_millis: 60,
         // After a failover the wait for a subscriber would keep all but one message out of flight.
         subscriber_wait_millis: 0,
@@ -34,14 +34,14 @@ async fn take(peer: &mut Peer, published: &[Published]) {
 
 #[tokio::test]
 async fn a_connection_and_what_is_in_flight_outlive_a_change_of_the_list_behind_it() {
-    let primary = Upstream::start(Protocol::V5).await;
-    let first = Upstream::start(Protocol::V5).await;
-    let second = Upstream::start(Protocol::V5).await;
+    let primary = Upstream::start(MqttVersion::V5).await;
+    let first = Upstream::start(MqttVersion::V5).await;
+    let second = Upstream::start(MqttVersion::V5).await;
     let link = Running::start(one_of(&primary, &[]));
     link.broker.enqueue_numbers(0..10);
     let mut peer = primary.login().await;
     let under_way = peer.publishes(10).await;
-    link.status.relist(one_of(&primary, &[&first]));
+    link.status.reconfigure(one_of(&primary, &[&first]));
     assert_eq!(peer.read_within(Duration::from_millis(50)).await, None);
     take(&mut peer, &under_way).await;
     let counters = link.until("answers", |s| s.counters.acked == 10).await.counters;
@@ -55,7 +55,7 @@ async fn a_connection_and_what_is_in_flight_outlive_a_change_of_the_list_behind_
     let (mut peer, _) = standby_in_use(&first, false, false).await;
     let under_way = peer.publishes(10).await;
     link.until("a standby", |s| s.address_index == Some(1)).await;
-    link.status.relist(away.clone());
+    link.status.reconfigure(away.clone());
     link.until("its new place", |s| s.address_index == Some(2)).await;
     take(&mut peer, &under_way[..5]).await;
     let counters = link.until("answers", |s| s.counters.acked == 15).await.counters;
@@ -63,7 +63,7 @@ async fn a_connection_and_what_is_in_flight_outlive_a_change_of_the_list_behind_
 
     // It is taken out, and another one gets what it has not answered for.
     let left = away.addresses[..2].to_vec();
-    link.status.relist(LinkConfig { addresses: left, ..away });
+    link.status.reconfigure(LinkConfig { addresses: left, ..away });
     assert_eq!(peer.read().await, None);
     let (mut peer, _) = standby_in_use(&second, false, false).await;
     assert_eq!(numbers(&peer.serve(5).await), (15..20).collect::<Vec<_>>());

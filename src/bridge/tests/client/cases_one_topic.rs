@@ -2,11 +2,11 @@
 
 use super::upstream::Upstream;
 use super::*;
-use crate::config::template::Template;
+use crate::config::template::TopicTemplate;
 use crate::status::LinkState;
 
-fn to(protocol: Protocol, port: u16, topic: &str) -> LinkConfig {
-    let remote_topic = Some(Template::parse(topic).unwrap());
+fn to(protocol: MqttVersion, port: u16, topic: &str) -> LinkConfig {
+    let remote_topic = Some(TopicTemplate::parse(topic).unwrap());
     LinkConfig { out: vec![Rule { remote_topic, ..Rule::default() }], ..config(protocol, port) }
 }
 
@@ -32,8 +32,8 @@ async fn a_message_whose_topic_becomes_too_long_becomes_a_dead_letter_and_the_ot
 
 #[tokio::test]
 async fn a_topic_that_ends_the_connection_does_not_silence_others_that_share_its_name_at_the_upstream() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(to(Protocol::V4, upstream.port(), "devices/gw/events/"));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(to(MqttVersion::V4, upstream.port(), "devices/gw/events/"));
     for connects in 1..=8 {
         let mut peer = upstream.login().await;
         link.until("up", |s| s.counters.connects == connects && s.state == LinkState::Up).await;

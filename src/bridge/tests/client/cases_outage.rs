@@ -44,7 +44,7 @@ async fn without_a_session_at_the_upstream_everything_unsettled_goes_again_in_or
 
 #[tokio::test]
 async fn a_name_that_does_not_resolve_is_asked_for_until_it_does() {
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let tries = Arc::new(AtomicU32::new(0));
     let counted = tries.clone();
     let lookup: Lookup = Arc::new(move |host, port| {
@@ -54,7 +54,7 @@ async fn a_name_that_does_not_resolve_is_asked_for_until_it_does() {
             _ => Ok(vec![([127, 0, 0, 1], port).into()]),
         }
     });
-    let mut named = config(Protocol::V5, upstream.port());
+    let mut named = config(MqttVersion::V5, upstream.port());
     named.addresses[0].host = "cloud.invalid".into();
     let link = Running::start_with(named, lookup);
     link.broker.enqueue_numbers(0..5);
@@ -68,7 +68,7 @@ async fn a_name_that_does_not_resolve_is_asked_for_until_it_does() {
 
 #[tokio::test]
 async fn a_lookup_that_hangs_is_waited_for_but_never_doubled() {
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let running = Arc::new(AtomicU32::new(0));
     let most = Arc::new(AtomicU32::new(0));
     let r = running.clone();
@@ -81,7 +81,7 @@ async fn a_lookup_that_hangs_is_waited_for_but_never_doubled() {
         r.fetch_sub(1, Ordering::SeqCst);
         Ok(vec![([127, 0, 0, 1], port).into()])
     });
-    let mut named = config(Protocol::V5, upstream.port());
+    let mut named = config(MqttVersion::V5, upstream.port());
     named.addresses[0].host = "cloud.invalid".into();
     named.connect_timeout_millis = 30;
     let link = Running::start_with(named, lookup);
@@ -135,7 +135,7 @@ async fn a_connack_that_never_comes_ends_the_attempt() {
         mute.expect(1).await;
         assert_eq!(mute.read().await, None, "the link gives up");
         assert!(link.status.snapshot().last_error.unwrap().contains("login within 400 ms"));
-        if protocol == Protocol::V5 {
+        if protocol == MqttVersion::V5 {
             let mut older = upstream.accept().await;
             assert_eq!(older.expect(1).await.body[6], 4, "the broker has never accepted MQTT 5.0");
             assert_eq!(older.read().await, None);
@@ -149,8 +149,8 @@ async fn a_connack_that_never_comes_ends_the_attempt() {
 
 #[tokio::test]
 async fn an_upstream_that_stops_reading_leaves_the_local_broker_untouched() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(with_short_ack_timeout(config(Protocol::V4, upstream.port())));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(with_short_ack_timeout(config(MqttVersion::V4, upstream.port())));
     let deaf = upstream.login().await;
     link.until("up", |s| s.state == LinkState::Up).await;
     for _ in 0..200 {
@@ -171,8 +171,8 @@ async fn an_upstream_that_stops_reading_leaves_the_local_broker_untouched() {
 
 #[tokio::test]
 async fn an_idle_peer_that_is_gone_is_found_out_by_pings() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let mut pinging = with_short_ack_timeout(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let mut pinging = with_short_ack_timeout(config(MqttVersion::V5, upstream.port()));
     pinging.keep_alive_secs = 1;
     let link = Running::start(pinging);
     // Server Keep Alive 0 switches the server's check off, not ours, and brings no storm of pings.
@@ -188,8 +188,8 @@ async fn an_idle_peer_that_is_gone_is_found_out_by_pings() {
 
 #[tokio::test]
 async fn an_upstream_slower_than_the_deadline_gets_through_in_the_end() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let mut hasty = config(Protocol::V4, upstream.port());
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let mut hasty = config(MqttVersion::V4, upstream.port());
     hasty.ack_timeout_millis = 60;
     let link = Running::start(hasty);
     link.broker.enqueue_numbers(0..3);
@@ -217,10 +217,10 @@ async fn a_twin_with_the_same_client_identifier_raises_an_alarm_and_is_not_fough
         contested.backoff_max_millis = 400;
         contested.stable_after_millis = 5_000;
         let link = Running::start(contested);
-        let lives = if protocol == Protocol::V5 { 1 } else { 5 };
+        let lives = if protocol == MqttVersion::V5 { 1 } else { 5 };
         for _ in 0..lives {
             let mut peer = upstream.login().await;
-            if protocol == Protocol::V5 {
+            if protocol == MqttVersion::V5 {
                 peer.packet(0xe0, &[0x8e, 0]).await;
             }
         }
@@ -237,8 +237,8 @@ async fn a_twin_with_the_same_client_identifier_raises_an_alarm_and_is_not_fough
 
 #[tokio::test]
 async fn the_alarm_ends_when_a_connection_lasts() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(config(MqttVersion::V5, upstream.port()));
     let mut peer = upstream.login().await;
     peer.packet(0xe0, &[0x8e, 0]).await;
     link.until("the alarm", |s| s.alarm).await;
@@ -249,9 +249,9 @@ async fn the_alarm_ends_when_a_connection_lasts() {
 
 #[tokio::test]
 async fn the_list_of_addresses_is_tried_in_order_without_pauses_inside() {
-    let dead = Upstream::start(Protocol::V5).await;
-    let upstream = Upstream::start(Protocol::V5).await;
-    let mut listed = config(Protocol::V5, dead.port());
+    let dead = Upstream::start(MqttVersion::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let mut listed = config(MqttVersion::V5, dead.port());
     listed.addresses.push(Address { port: upstream.port(), ..listed.addresses[0].clone() });
     listed.backoff_min_millis = 60_000;
     listed.backoff_max_millis = 60_000;
@@ -285,7 +285,7 @@ const CUTS: [Cut; 6] = [Cut::Fin, Cut::Reset, Cut::LostAcks, Cut::MidPacket, Cut
 async fn twenty_cuts_lose_nothing_keep_the_first_deliveries_in_order_and_repeat_little() {
     const MESSAGES: u32 = 6_000;
     const WINDOW: u16 = 50;
-    for (protocol, seed) in [(Protocol::V4, 4u64), (Protocol::V5, 5)] {
+    for (protocol, seed) in [(MqttVersion::V4, 4u64), (MqttVersion::V5, 5)] {
         println!("seed {seed}");
         let upstream = Upstream::start(protocol).await;
         let mut cut_often = config(protocol, upstream.port());

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::bridge::VIA_PROPERTY;
 use tidegate_model::{Message, MessageHead, Properties, Qos};
 
 use super::upstream::{Peer, Published, Upstream};
@@ -39,8 +39,8 @@ async fn what_was_queued_before_the_upstream_was_ever_reached_flows_in_order() {
 
 #[tokio::test]
 async fn the_session_is_durable_and_asks_for_no_echo() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(config(MqttVersion::V5, upstream.port()));
     let _peer = upstream.login().await;
     link.broker.until("state 1", |b| b.states == ["0", "1"]).await;
     link.broker.with(|b| {
@@ -60,8 +60,8 @@ async fn the_session_is_durable_and_asks_for_no_echo() {
 
 #[tokio::test]
 async fn one_acknowledgement_makes_room_for_one_message() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(config(Protocol::V4, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(config(MqttVersion::V4, upstream.port()));
     link.broker.enqueue_numbers(0..40);
     let mut peer = upstream.login().await;
     let first = peer.publishes(20).await;
@@ -93,8 +93,8 @@ async fn acknowledgements_in_reverse_order_settle_everything_once() {
 
 #[tokio::test]
 async fn no_message_carries_an_alias_though_the_upstream_grants_them() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let mut quiet = config(Protocol::V5, upstream.port());
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let mut quiet = config(MqttVersion::V5, upstream.port());
     quiet.mark_path = false;
     let link = Running::start(quiet);
     for _ in 0..10 {
@@ -114,8 +114,8 @@ async fn no_message_carries_an_alias_though_the_upstream_grants_them() {
 
 #[tokio::test]
 async fn the_receive_maximum_of_each_connection_is_kept() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(config(MqttVersion::V5, upstream.port()));
     link.broker.enqueue_numbers(0..25);
     let mut peer = upstream.login_with(&[0x21, 0, 100], false).await;
     let first = peer.publishes(20).await;
@@ -151,11 +151,11 @@ async fn a_message_too_large_for_the_upstream_is_parked_and_the_rest_flows() {
         let upstream = Upstream::start(protocol).await;
         let mut limited = config(protocol, upstream.port());
         let limit: &[u8] = match protocol {
-            Protocol::V4 => {
+            MqttVersion::V4 => {
                 limited.packet_bytes_max = 1024;
                 &[]
             }
-            Protocol::V5 => &[0x27, 0, 0, 4, 0],
+            MqttVersion::V5 => &[0x27, 0, 0, 4, 0],
         };
         let link = Running::start(limited);
         link.broker.enqueue_numbers(0..3);
@@ -179,8 +179,8 @@ async fn a_message_too_large_for_the_upstream_is_parked_and_the_rest_flows() {
 
 #[tokio::test]
 async fn a_message_that_the_upstream_refuses_for_good_is_parked_and_its_place_is_free_again() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(config(MqttVersion::V5, upstream.port()));
     link.broker.enqueue_numbers(0..60);
     let mut peer = upstream.login_with(&[0x21, 0, 5], false).await;
     for n in 0..60u32 {
@@ -199,8 +199,8 @@ async fn a_message_that_the_upstream_refuses_for_good_is_parked_and_its_place_is
 
 #[tokio::test]
 async fn a_message_refused_for_an_unnamed_reason_is_parked_once_others_flow_on_the_same_connection() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(config(MqttVersion::V5, upstream.port()));
     link.broker.enqueue_numbers(0..2);
     let mut peer = upstream.login().await;
     let both = peer.publishes(2).await;
@@ -235,8 +235,8 @@ async fn a_message_refused_for_an_unnamed_reason_is_parked_once_others_flow_on_t
 
 #[tokio::test]
 async fn a_used_up_quota_never_parks_a_message() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(config(MqttVersion::V5, upstream.port()));
     link.broker.enqueue_numbers(0..1);
     for _ in 0..6 {
         let mut peer = upstream.login().await;
@@ -277,8 +277,8 @@ async fn acknowledgements_for_nothing_are_counted_and_change_nothing() {
 
 #[tokio::test]
 async fn a_stray_acknowledgement_after_every_connack_does_not_keep_the_link_from_draining() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(config(Protocol::V4, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(config(MqttVersion::V4, upstream.port()));
     link.broker.enqueue_numbers(0..50);
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..5 {
@@ -294,8 +294,8 @@ async fn a_stray_acknowledgement_after_every_connack_does_not_keep_the_link_from
 
 #[tokio::test]
 async fn properties_retain_and_what_is_left_of_the_life_cross_the_link() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(config(MqttVersion::V5, upstream.port()));
     let properties = Properties {
         content_type: Some("a/b".into()),
         response_topic: Some("r".into()),
@@ -333,8 +333,8 @@ async fn properties_retain_and_what_is_left_of_the_life_cross_the_link() {
 
 #[tokio::test]
 async fn expired_messages_are_counted_and_those_that_no_rule_matches_are_dead_letters() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(config(MqttVersion::V5, upstream.port()));
     let head = MessageHead { expires: Some(Wall(1)), ..MessageHead::default() };
     link.broker.enqueue_message(Message::new("out/old", b"", head));
     link.broker.enqueue("elsewhere/x", b"");
@@ -349,8 +349,8 @@ async fn expired_messages_are_counted_and_those_that_no_rule_matches_are_dead_le
 
 #[tokio::test]
 async fn retain_and_quality_follow_the_rule_and_the_upstreams_abilities() {
-    let upstream = Upstream::start(Protocol::V5).await;
-    let mut plain = config(Protocol::V5, upstream.port());
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let mut plain = config(MqttVersion::V5, upstream.port());
     plain.out[0].retain = false;
     plain.out[0].qos = Qos::AtMostOnce;
     let link = Running::start(plain);
@@ -365,8 +365,8 @@ async fn retain_and_quality_follow_the_rule_and_the_upstreams_abilities() {
 
 #[tokio::test]
 async fn messages_of_qos_0_go_while_the_link_is_up_and_are_dropped_otherwise() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(config(Protocol::V4, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(config(MqttVersion::V4, upstream.port()));
     link.broker.until("attached", |b| !b.filters.is_empty()).await;
     assert!(link.broker.send_qos0("out/early"));
     link.until("one dropped", |s| s.counters.qos0_dropped == 1).await;
@@ -411,8 +411,8 @@ async fn stopping_waits_for_acknowledgements_and_says_goodbye_on_both_sides() {
 
 #[tokio::test]
 async fn a_link_stops_within_its_bound_while_the_upstream_is_silent() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(config(Protocol::V4, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(config(MqttVersion::V4, upstream.port()));
     let _mute = upstream.accept().await;
     link.until("handshake", |s| s.state == LinkState::Handshake).await;
     link.stop().await;
@@ -420,8 +420,8 @@ async fn a_link_stops_within_its_bound_while_the_upstream_is_silent() {
 
 #[tokio::test]
 async fn a_session_that_the_local_broker_ended_is_attached_again_with_nothing_lost() {
-    let upstream = Upstream::start(Protocol::V4).await;
-    let link = Running::start(config(Protocol::V4, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let link = Running::start(config(MqttVersion::V4, upstream.port()));
     link.broker.enqueue_numbers(0..30);
     let mut peer = upstream.login().await;
     assert_eq!(peer.serve(10).await.len(), 10);
@@ -437,10 +437,10 @@ async fn a_session_that_the_local_broker_ended_is_attached_again_with_nothing_lo
 #[tokio::test]
 async fn a_connection_that_the_upstream_refuses_is_tried_again_with_the_reason_shown() {
     for (protocol, code, text) in [
-        (Protocol::V4, 4, "password"),
-        (Protocol::V4, 5, "not authorized"),
-        (Protocol::V5, 0x86, "password"),
-        (Protocol::V5, 0x88, "not available"),
+        (MqttVersion::V4, 4, "password"),
+        (MqttVersion::V4, 5, "not authorized"),
+        (MqttVersion::V5, 0x86, "password"),
+        (MqttVersion::V5, 0x88, "not available"),
     ] {
         let upstream = Upstream::start(protocol).await;
         let link = Running::start(config(protocol, upstream.port()));
@@ -459,8 +459,8 @@ async fn a_connection_that_the_upstream_refuses_is_tried_again_with_the_reason_s
 #[tokio::test]
 async fn an_old_broker_is_spoken_to_in_its_version_whether_it_refuses_the_newer_one_or_says_nothing() {
     for answers in [true, false] {
-        let upstream = Upstream::start(Protocol::V4).await;
-        let link = Running::start(config(Protocol::V5, upstream.port()));
+        let upstream = Upstream::start(MqttVersion::V4).await;
+        let link = Running::start(config(MqttVersion::V5, upstream.port()));
         link.broker.enqueue_numbers(0..5);
         let mut peer = loop {
             let mut peer = upstream.accept().await;
@@ -512,7 +512,7 @@ async fn connect_carries_credentials_and_a_password_file_is_read_anew() {
 
 #[tokio::test]
 async fn tls_settings_without_a_tls_address_are_refused() {
-    let mut wrong = config(Protocol::V4, 1);
+    let mut wrong = config(MqttVersion::V4, 1);
     wrong.tls = Some(TlsConfig::default());
     assert!(crate::config::rules::check(&wrong).is_err());
 }

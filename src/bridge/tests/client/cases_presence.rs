@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use super::upstream::{Peer, Upstream};
 use super::*;
-use crate::presence::Presence;
+use crate::presence::PresenceConfig;
 use crate::status::LinkState;
 
 const ONLINE: &str = "tidegate/gw/online";
 const HEALTH: &str = "tidegate/gw/health";
 
-fn telling(protocol: Protocol, port: u16) -> LinkConfig {
-    let presence = Presence { online: ONLINE.into(), health: Some(HEALTH.into()), ..Presence::default() };
+fn telling(protocol: MqttVersion, port: u16) -> LinkConfig {
+    let presence =
+        PresenceConfig { online: ONLINE.into(), health: Some(HEALTH.into()), ..PresenceConfig::default() };
     LinkConfig { presence: Some(presence), ..config(protocol, port) }
 }
 
@@ -57,8 +58,8 @@ async fn the_upstream_hears_of_the_gateway_before_the_backlog_and_at_its_end() {
 #[tokio::test]
 async fn after_an_accepted_online_state_it_takes_four_closes_to_leave_it_out_and_messages_flow_either_way() {
     for (closes, says_online) in [(3, true), (4, false)] {
-        let upstream = Upstream::start(Protocol::V4).await;
-        let link = Running::start(telling(Protocol::V4, upstream.port()));
+        let upstream = Upstream::start(MqttVersion::V4).await;
+        let link = Running::start(telling(MqttVersion::V4, upstream.port()));
         let (mut peer, _) = login(&upstream).await;
         let online = peer.publish().await;
         peer.puback(online.id).await;
@@ -100,14 +101,14 @@ enum Way {
 #[tokio::test]
 async fn an_upstream_that_forbids_the_topics_gets_every_message_without_them_and_it_is_said() {
     let ways = [
-        (Protocol::V4, Way::Login(5)),
-        (Protocol::V5, Way::Login(0x9a)),
-        (Protocol::V5, Way::Login(0x87)),
-        (Protocol::V4, Way::Silent),
-        (Protocol::V4, Way::Close),
-        (Protocol::V5, Way::Close),
-        (Protocol::V4, Way::CloseAtHealth),
-        (Protocol::V5, Way::PubAck),
+        (MqttVersion::V4, Way::Login(5)),
+        (MqttVersion::V5, Way::Login(0x9a)),
+        (MqttVersion::V5, Way::Login(0x87)),
+        (MqttVersion::V4, Way::Silent),
+        (MqttVersion::V4, Way::Close),
+        (MqttVersion::V5, Way::Close),
+        (MqttVersion::V4, Way::CloseAtHealth),
+        (MqttVersion::V5, Way::PubAck),
     ];
     for (protocol, way) in ways {
         let upstream = Upstream::start(protocol).await;

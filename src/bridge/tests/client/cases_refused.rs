@@ -16,16 +16,16 @@ enum Way {
     PubAck(u8),
 }
 
-const WAYS: [(Protocol, Way); 9] = [
-    (Protocol::V4, Way::Close(0)),
-    (Protocol::V5, Way::Close(0)),
-    (Protocol::V4, Way::Close(100)),
-    (Protocol::V5, Way::Disconnect(0x90)),
-    (Protocol::V5, Way::Disconnect(0x95)),
-    (Protocol::V5, Way::Disconnect(0x9a)),
-    (Protocol::V5, Way::Disconnect(0x80)),
-    (Protocol::V5, Way::PubAck(0x87)),
-    (Protocol::V5, Way::PubAck(0x83)),
+const WAYS: [(MqttVersion, Way); 9] = [
+    (MqttVersion::V4, Way::Close(0)),
+    (MqttVersion::V5, Way::Close(0)),
+    (MqttVersion::V4, Way::Close(100)),
+    (MqttVersion::V5, Way::Disconnect(0x90)),
+    (MqttVersion::V5, Way::Disconnect(0x95)),
+    (MqttVersion::V5, Way::Disconnect(0x9a)),
+    (MqttVersion::V5, Way::Disconnect(0x80)),
+    (MqttVersion::V5, Way::PubAck(0x87)),
+    (MqttVersion::V5, Way::PubAck(0x83)),
 ];
 
 /// Serves a connection until the central broker ends it or nothing comes any more. Returns whether the bridge

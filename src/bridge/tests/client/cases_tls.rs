@@ -69,7 +69,7 @@ impl Ca {
     }
 }
 
-fn tls_config(protocol: Protocol, port: u16, tls: TlsConfig) -> LinkConfig {
+fn tls_config(protocol: MqttVersion, port: u16, tls: TlsConfig) -> LinkConfig {
     let mut config = config(protocol, port);
     config.addresses[0].tls = true;
     config.connect_timeout_millis = 3_000;
@@ -87,9 +87,10 @@ async fn login(upstream: &Upstream, acceptor: &TlsAcceptor) -> Peer {
 
 #[tokio::test]
 async fn messages_flow_over_tls_to_an_address_and_to_a_name() {
-    for (protocol, name, server_name) in
-        [(Protocol::V4, "127.0.0.1", None), (Protocol::V5, "cloud.example", Some("cloud.example".to_owned()))]
-    {
+    for (protocol, name, server_name) in [
+        (MqttVersion::V4, "127.0.0.1", None),
+        (MqttVersion::V5, "cloud.example", Some("cloud.example".to_owned())),
+    ] {
         let ca = Ca::new();
         let upstream = Upstream::start(protocol).await;
         let acceptor = ca.acceptor(name, false);
@@ -110,15 +111,15 @@ async fn a_client_certificate_is_shown_and_a_missing_one_is_explained() {
     std::fs::write(ca.file("cert.pem"), certificate.pem()).unwrap();
     std::fs::write(ca.file("key.pem"), key.serialize_pem()).unwrap();
     let acceptor = ca.acceptor("127.0.0.1", true);
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let with =
         TlsConfig { cert_file: Some(ca.file("cert.pem")), key_file: Some(ca.file("key.pem")), ..ca.trust() };
-    let link = Running::start(tls_config(Protocol::V5, upstream.port(), with));
+    let link = Running::start(tls_config(MqttVersion::V5, upstream.port(), with));
     let _peer = login(&upstream, &acceptor).await;
     link.until("up", |s| s.state == LinkState::Up).await;
     link.stop().await;
 
-    let link = Running::start(tls_config(Protocol::V5, upstream.port(), ca.trust()));
+    let link = Running::start(tls_config(MqttVersion::V5, upstream.port(), ca.trust()));
     let (stream, _) = upstream.listener.accept().await.unwrap();
     assert!(acceptor.accept(stream).await.is_err());
     let error = link.until("an error", |s| s.last_error.is_some()).await.last_error.unwrap();
@@ -128,10 +129,10 @@ async fn a_client_certificate_is_shown_and_a_missing_one_is_explained() {
 
 /// The error of a bridge whose handshake `acceptor` serves.
 async fn error_of(ca: &Ca, acceptor: TlsAcceptor, change: impl FnOnce(&mut TlsConfig)) -> String {
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let mut tls = ca.trust();
     change(&mut tls);
-    let link = Running::start(tls_config(Protocol::V5, upstream.port(), tls));
+    let link = Running::start(tls_config(MqttVersion::V5, upstream.port(), tls));
     let server = tokio::spawn(async move {
         while let Ok((stream, _)) = upstream.listener.accept().await {
             drop(acceptor.accept(stream).await);
@@ -163,16 +164,16 @@ async fn a_wrong_ca_a_wrong_name_and_a_missing_file_are_told_apart() {
 #[tokio::test]
 async fn plain_text_and_tls_that_meet_say_so() {
     let ca = Ca::new();
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(tls_config(Protocol::V5, upstream.port(), ca.trust()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(tls_config(MqttVersion::V5, upstream.port(), ca.trust()));
     let (mut stream, _) = upstream.listener.accept().await.unwrap();
     tokio::io::AsyncWriteExt::write_all(&mut stream, b"\x20\x03\0\0\0").await.unwrap();
     let error = link.until("an error", |s| s.last_error.is_some()).await.last_error.unwrap();
     assert!(error.contains("does not speak TLS"), "{error}");
     link.stop().await;
 
-    let upstream = Upstream::start(Protocol::V5).await;
-    let link = Running::start(config(Protocol::V5, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V5).await;
+    let link = Running::start(config(MqttVersion::V5, upstream.port()));
     let acceptor = ca.acceptor("127.0.0.1", false);
     let (stream, _) = upstream.listener.accept().await.unwrap();
     assert!(acceptor.accept(stream).await.is_err());
@@ -211,9 +212,9 @@ async fn sessions_are_resumed_until_a_certificate_changes_or_a_resumed_login_fai
     let cert_file = Some(ca.file("cert.pem"));
     let key_file = Some(ca.file("key.pem"));
     let acceptor = ca.acceptor("127.0.0.1", true);
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let tls = TlsConfig { cert_file, key_file, ..ca.trust() };
-    let link = Running::start(tls_config(Protocol::V5, upstream.port(), tls));
+    let link = Running::start(tls_config(MqttVersion::V5, upstream.port(), tls));
     let nothing = || {};
     // Whether the handshake is resumed, the code of CONNACK, and what happens before the next connection.
     let steps: [(bool, u8, &dyn Fn()); 8] = [
@@ -242,10 +243,11 @@ async fn a_nats_server_may_send_info_before_or_after_the_handshake() {
     const INFO: &[u8] = b"INFO {\"server_id\":\"S\",\"headers\":true,\"tls_required\":true}\r\n";
     for (before, after) in [(INFO, &b""[..]), (&b""[..], INFO)] {
         let ca = Ca::new();
-        let upstream = Upstream::start(Protocol::V5).await;
+        let upstream = Upstream::start(MqttVersion::V5).await;
         let out = vec![Rule { is_dotted: true, ..Rule::default() }];
-        let config = tls_config(Protocol::V5, upstream.port(), ca.trust());
-        let link = Running::start(LinkConfig { kind: crate::config::kind::Kind::Nats, out, ..config });
+        let config = tls_config(MqttVersion::V5, upstream.port(), ca.trust());
+        let link =
+            Running::start(LinkConfig { kind: crate::config::kind::ProtocolKind::Nats, out, ..config });
         let (mut stream, _) = upstream.listener.accept().await.unwrap();
         stream.write_all(before).await.unwrap();
         let mut stream = BufReader::new(ca.acceptor("127.0.0.1", false).accept(stream).await.unwrap());

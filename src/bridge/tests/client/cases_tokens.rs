@@ -15,7 +15,7 @@ fn with_command(port: u16, file: &Path) -> LinkConfig {
         password_command: vec!["cat".into(), file.display().to_string()],
         connect_timeout_millis: 10_000,
         ack_timeout_millis: 60_000,
-        ..config(Protocol::V5, port)
+        ..config(MqttVersion::V5, port)
     }
 }
 
@@ -39,7 +39,7 @@ async fn login(upstream: &Upstream) -> (Peer, String) {
 async fn a_failing_command_is_a_named_step_and_runs_again_for_each_login() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let link = Running::start(with_command(upstream.port(), &file));
     let failed = link.until("a failure", |s| s.state == LinkState::Backoff).await;
     assert_eq!(failed.stage, Some(LinkStage::Credentials));
@@ -61,7 +61,7 @@ async fn a_newer_token_is_used_once_everything_in_flight_is_acknowledged() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
     write_token(&file, 1);
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let config = with_command(upstream.port(), &file);
     let link = Running::start(LinkConfig {
         password_command: Vec::new(),
@@ -96,7 +96,7 @@ async fn a_file_without_a_token_ends_no_connection() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("token");
         write_token(&file, 1);
-        let upstream = Upstream::start(Protocol::V5).await;
+        let upstream = Upstream::start(MqttVersion::V5).await;
         let link = Running::start(LinkConfig {
             password_command: Vec::new(),
             password_file: Some(file.clone()),
@@ -121,12 +121,12 @@ async fn a_device_key_signs_a_token_for_a_day() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("key");
     std::fs::write(&file, "no key").unwrap();
-    let upstream = Upstream::start(Protocol::V4).await;
+    let upstream = Upstream::start(MqttVersion::V4).await;
     let link = Running::start(LinkConfig {
         username: Some("hub/gw/?api-version=2021-04-12".into()),
         azure_key_file: Some(file.clone()),
         connect_timeout_millis: 10_000,
-        ..config(Protocol::V4, upstream.port())
+        ..config(MqttVersion::V4, upstream.port())
     });
     let error = link.until("a failure", |s| s.last_error.is_some()).await.last_error.unwrap();
     assert!(error.contains("neither a device key"), "{error}");

@@ -13,7 +13,7 @@ fn start_observed(config: LinkConfig, count: fn(&LinkCounters) -> u64) -> (Runni
     let (broker, ports) = FakeBroker::start();
     let status = Arc::new(LinkStatus::new(&config.name));
     let (stop, stopped) = watch::channel(false);
-    let link = LinkTask::new(config, status.clone(), clock(), system_lookup(), Threads::current());
+    let link = LinkTask::new(config, status.clone(), clock(), system_lookup(), LinkThreads::current());
 
     let most = Arc::new(Mutex::new(0));
     let seen = (Arc::clone(&status), Arc::clone(&most));
@@ -35,9 +35,12 @@ fn start_observed(config: LinkConfig, count: fn(&LinkCounters) -> u64) -> (Runni
 #[tokio::test]
 async fn a_drain_sends_a_bounded_number_of_bytes_in_each_turn() {
     const MESSAGES: u16 = 200;
-    let upstream = Upstream::start(Protocol::V4).await;
-    let config =
-        LinkConfig { window: MESSAGES, inflight_bytes_max: 8 << 20, ..config(Protocol::V4, upstream.port()) };
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let config = LinkConfig {
+        window: MESSAGES,
+        inflight_bytes_max: 8 << 20,
+        ..config(MqttVersion::V4, upstream.port())
+    };
     let (link, most) = start_observed(config, |counters| counters.sent_bytes);
     for _ in 0..MESSAGES {
         link.broker.enqueue("out/picture", &[0; 20_000]);
@@ -54,8 +57,8 @@ async fn a_drain_sends_a_bounded_number_of_bytes_in_each_turn() {
 #[tokio::test]
 async fn a_flood_of_commands_is_read_in_short_turns() {
     const MESSAGES: usize = 1_000;
-    let upstream = Upstream::start(Protocol::V4).await;
-    let config = with_inbound(config(Protocol::V4, upstream.port()));
+    let upstream = Upstream::start(MqttVersion::V4).await;
+    let config = with_inbound(config(MqttVersion::V4, upstream.port()));
     let (link, most) = start_observed(config, |counters| counters.received);
     let mut peer = upstream.login_subscribed(false).await;
 
@@ -71,9 +74,9 @@ async fn a_flood_of_commands_is_read_in_short_turns() {
 #[tokio::test]
 async fn an_acknowledgement_that_arrives_while_the_thread_stands_still_is_in_time() {
     const ACK_TIMEOUT_MILLIS: u64 = 1_500;
-    let upstream = Upstream::start(Protocol::V4).await;
+    let upstream = Upstream::start(MqttVersion::V4).await;
     let config =
-        LinkConfig { ack_timeout_millis: ACK_TIMEOUT_MILLIS, ..config(Protocol::V4, upstream.port()) };
+        LinkConfig { ack_timeout_millis: ACK_TIMEOUT_MILLIS, ..config(MqttVersion::V4, upstream.port()) };
     let link = Running::start(config);
     let mut peer = upstream.login().await;
 

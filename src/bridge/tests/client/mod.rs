@@ -24,20 +24,20 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::config::address::Address;
-use crate::config::{LinkConfig, Protocol, Rule};
+use crate::config::{LinkConfig, MqttVersion, Rule};
 use crate::io::connect::{Lookup, system_lookup};
 use crate::io::task::LinkTask;
-use crate::io::{LinkClock, Threads};
+use crate::io::{LinkClock, LinkThreads};
 use crate::status::{LinkSnapshot, LinkStatus};
 use broker::FakeBroker;
 
 /// Longest wait for anything in a test.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The versions that a bridge speaks.
-const BOTH: [Protocol; 2] = [Protocol::V4, Protocol::V5];
+const BOTH: [MqttVersion; 2] = [MqttVersion::V4, MqttVersion::V5];
 
 /// Short pauses and one rule that sends `out/...` up as `up/...`. No deadline passes, even on a busy machine.
-fn config(protocol: Protocol, port: u16) -> LinkConfig {
+fn config(protocol: MqttVersion, port: u16) -> LinkConfig {
     LinkConfig {
         name: "cloud".into(),
         addresses: vec![Address { host: "127.0.0.1".into(), port, tls: false }],
@@ -92,7 +92,7 @@ impl Running {
         let (broker, ports) = FakeBroker::start();
         let status = Arc::new(LinkStatus::new(&config.name));
         let (stop, stopped) = watch::channel(false);
-        let link = LinkTask::new(config, status.clone(), clock(), lookup, Threads::current());
+        let link = LinkTask::new(config, status.clone(), clock(), lookup, LinkThreads::current());
         let task = tokio::spawn(link.run(ports, stopped));
         Self { broker, status, stop, task }
     }

@@ -7,7 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::PATIENCE;
-use crate::config::Protocol;
+use crate::config::MqttVersion;
 pub use crate::tests::codec::Packet;
 use crate::tests::codec::{self, Publish};
 
@@ -27,11 +27,11 @@ pub struct Published {
 
 pub struct Upstream {
     pub listener: TcpListener,
-    pub protocol: Protocol,
+    pub protocol: MqttVersion,
 }
 
 impl Upstream {
-    pub async fn start(protocol: Protocol) -> Self {
+    pub async fn start(protocol: MqttVersion) -> Self {
         Self { listener: TcpListener::bind("127.0.0.1:0").await.unwrap(), protocol }
     }
 
@@ -96,8 +96,8 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub fn new(stream: impl Wire + 'static, protocol: Protocol) -> Self {
-        Self { stream: Box::new(stream), version: if protocol == Protocol::V5 { 5 } else { 4 } }
+    pub fn new(stream: impl Wire + 'static, protocol: MqttVersion) -> Self {
+        Self { stream: Box::new(stream), version: if protocol == MqttVersion::V5 { 5 } else { 4 } }
     }
 
     /// The next packet; `None` when the bridge has closed the connection.

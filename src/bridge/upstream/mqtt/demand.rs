@@ -27,7 +27,7 @@ const LINGER_MILLIS: u64 = 60_000;
 /// narrower ones.
 const WHOLE_MILLIS: u64 = 600_000;
 /// How long the central broker's rejection of a filter is remembered.
-const REFUSAL_MILLIS: u64 = 3_600_000;
+const REJECTION_MILLIS: u64 = 3_600_000;
 /// The most filters of local subscribers that are tracked for one `on_demand` rule.
 const RECENT_MAX: usize = 128;
 /// Longest filter that MQTT can carry, in bytes.
@@ -36,7 +36,7 @@ const FILTER_BYTES_MAX: usize = 65_535;
 /// Decides which filters a bridge subscribes to at its central broker, from its `in` rules and the
 /// subscriptions of local clients.
 #[derive(Clone, Debug)]
-pub(crate) struct Demand {
+pub(crate) struct FilterDemand {
     /// The filters that are always subscribed: those of rules without `on_demand`, and the topic of pack
     /// receipts.
     fixed: Vec<(String, Qos)>,
@@ -50,7 +50,7 @@ pub(crate) struct Demand {
 
 /// Which filter of a rule the central broker has rejected, and until when that is remembered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Refused {
+enum RejectedFilter {
     #[default]
     Nothing,
     /// The central broker has rejected a local client's filter. That is remembered until this time.
@@ -70,10 +70,10 @@ struct OnDemand {
     recent: BTreeMap<String, Option<Mono>>,
     /// The most filters that this rule may subscribe to.
     filters_max: usize,
-    refused: Refused,
+    rejected: RejectedFilter,
 }
 
-impl Demand {
+impl FilterDemand {
     /// Begins with the `in` rules and no local subscribers. `before` lists the filters that the bridge had
     /// subscribed to before its restart.
     pub(crate) fn new(inbound: &[Rule], before: &[String]) -> Self {
@@ -117,10 +117,10 @@ impl Demand {
     }
 
     /// Records that the central broker has rejected `filter`. Returns whether other filters replace it.
-    pub(crate) fn refuse(&mut self, filter: &str, now: Mono) -> bool {
+    pub(crate) fn record_rejection(&mut self, filter: &str, now: Mono) -> bool {
         let mut is_replaced = false;
         for rule in &mut self.rules {
-            is_replaced |= rule.refuse(filter, now);
+            is_replaced |= rule.record_rejection(filter, now);
         }
         is_replaced
     }
@@ -150,8 +150,8 @@ impl Demand {
 impl OnDemand {
     fn new(rule: &Rule, filters_max: usize) -> Self {
         let recent = BTreeMap::new();
-        let refused = Refused::Nothing;
-        Self { whole: whole(rule), rule: rule.clone(), recent, filters_max, refused }
+        let rejected = RejectedFilter::Nothing;
+        Self { whole: whole(rule), rule: rule.clone(), recent, filters_max, rejected }
     }
 
     /// Sets the filters that local clients subscribe to; `None` stands for all topics of the rule. A filter
@@ -200,10 +200,10 @@ impl OnDemand {
 
     /// Forgets a rejection and the unused filters whose time is over.
     fn expire(&mut self, now: Mono) {
-        if let Refused::One(until) | Refused::Whole(until) = self.refused
+        if let RejectedFilter::One(until) | RejectedFilter::Whole(until) = self.rejected
             && until <= now
         {
-            self.refused = Refused::Nothing;
+            self.rejected = RejectedFilter::Nothing;
         }
         let count = self.recent.len();
         self.recent.retain(|_, until| until.is_none_or(|until| until > now));
@@ -214,10 +214,10 @@ impl OnDemand {
 
     /// The filters to subscribe to for this rule, of which no two overlap.
     fn filters(&self) -> Vec<String> {
-        match self.refused {
+        match self.rejected {
             // Subscribe to the rule's whole filter after a narrower one was rejected, and the other way round.
-            Refused::One(_) if !self.recent.is_empty() => vec![self.whole.clone()],
-            Refused::Whole(_) if self.has_narrower_filters() => {
+            RejectedFilter::One(_) if !self.recent.is_empty() => vec![self.whole.clone()],
+            RejectedFilter::Whole(_) if self.has_narrower_filters() => {
                 let mut filters = merge_overlapping(self.recent.keys().filter(|name| **name != self.whole));
                 filters.truncate(self.filters_max);
                 filters
@@ -232,15 +232,16 @@ impl OnDemand {
 
     /// Records that the central broker has rejected `filter`. Returns whether this rule has an alternative:
     /// narrower filters for its configured one, or the other way round.
-    fn refuse(&mut self, filter: &str, now: Mono) -> bool {
-        let until = now.plus_millis(REFUSAL_MILLIS);
+    fn record_rejection(&mut self, filter: &str, now: Mono) -> bool {
+        let until = now.plus_millis(REJECTION_MILLIS);
         if filter == self.whole {
-            self.refused = Refused::Whole(until);
+            self.rejected = RejectedFilter::Whole(until);
             return self.has_narrower_filters();
         }
-        let is_first = self.refused == Refused::Nothing && self.filters().iter().any(|name| name == filter);
+        let is_first =
+            self.rejected == RejectedFilter::Nothing && self.filters().iter().any(|name| name == filter);
         if is_first {
-            self.refused = Refused::One(until);
+            self.rejected = RejectedFilter::One(until);
         }
         is_first
     }
@@ -295,8 +296,8 @@ mod tests {
         Rule { filter: filter.into(), local_prefix, remote_prefix, on_demand, ..Rule::default() }
     }
 
-    fn demand(rules: &[Rule]) -> Demand {
-        Demand::new(rules, &[])
+    fn demand(rules: &[Rule]) -> FilterDemand {
+        FilterDemand::new(rules, &[])
     }
 
     fn wanted(filters: &[&str]) -> DemandFilters {
@@ -307,7 +308,7 @@ mod tests {
         Mono(0).plus_millis(secs * 1000)
     }
 
-    fn names(demand: &mut Demand, secs: u64) -> Vec<String> {
+    fn names(demand: &mut FilterDemand, secs: u64) -> Vec<String> {
         demand.filters(at(secs)).into_iter().map(|(name, _)| name).collect()
     }
 
@@ -395,18 +396,18 @@ mod tests {
     fn a_refused_filter_is_followed_by_the_rules_own_one_and_that_by_the_single_ones() {
         let mut demand = demand(&[rule("cmd/#", true)]);
         demand.receive(&[wanted(&["in/cmd/a", "in/cmd/b"])], at(0));
-        assert!(demand.refuse("site/cmd/b", at(0)));
+        assert!(demand.record_rejection("site/cmd/b", at(0)));
         assert_eq!(names(&mut demand, 0), ["site/cmd/#"]);
-        assert!(demand.refuse("site/cmd/#", at(0)));
+        assert!(demand.record_rejection("site/cmd/#", at(0)));
         assert_eq!(names(&mut demand, 0), ["site/cmd/a", "site/cmd/b"]);
-        assert!(!demand.refuse("site/cmd/b", at(0)), "nothing else is left");
+        assert!(!demand.record_rejection("site/cmd/b", at(0)), "nothing else is left");
         assert_eq!(names(&mut demand, 1), ["site/cmd/a", "site/cmd/b"]);
     }
 
     #[test]
     fn after_a_restart_the_filters_stay_until_clients_had_time_to_come_back() {
         let before = ["site/cmd/a".to_owned(), "site/cmd/b".to_owned(), "site/old".to_owned()];
-        let mut demand = Demand::new(&[rule("cmd/#", true)], &before);
+        let mut demand = FilterDemand::new(&[rule("cmd/#", true)], &before);
         demand.receive(&[wanted(&["in/cmd/a"])], at(5));
         assert_eq!(names(&mut demand, 64), ["site/cmd/a", "site/cmd/b"]);
         assert_eq!(names(&mut demand, 65), ["site/cmd/a"]);

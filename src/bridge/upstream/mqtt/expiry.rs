@@ -5,9 +5,9 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::Session;
-use crate::config::{LinkConfig, Protocol};
-use crate::requests::SessionTerms;
+use super::MqttClient;
+use crate::config::{LinkConfig, MqttVersion};
+use crate::requests::SessionMode;
 
 /// The longest Session Expiry Interval at an independent standby broker or at another shard, in seconds. A
 /// standby that may be in the primary's cluster gets the configured interval.
@@ -20,14 +20,14 @@ const LAST_UNSUBSCRIBE_ID: u16 = 65_503;
 /// DISCONNECT of MQTT 5.0 with a Session Expiry Interval of 0.
 const DISCONNECT_AND_END_SESSION: [u8; 9] = [0xe0, 7, 0, 5, 0x11, 0, 0, 0, 0];
 
-impl Session {
+impl MqttClient {
     /// The configuration, with the session expiry and the keep-alive for a login at the current address.
     pub(super) fn login_config(&self) -> LinkConfig {
-        let expiry_secs_max = match (self.session_terms, self.login_mode.protocol) {
-            (SessionTerms::Long, _) => u32::MAX,
+        let expiry_secs_max = match (self.session_mode, self.login_mode.protocol) {
+            (SessionMode::Long, _) => u32::MAX,
             // Use a clean session at a standby with MQTT 3.1.1, whose persistent sessions never expire.
-            (_, Protocol::V4) => 0,
-            (_, Protocol::V5) => STANDBY_EXPIRY_SECS_MAX,
+            (_, MqttVersion::V4) => 0,
+            (_, MqttVersion::V5) => STANDBY_EXPIRY_SECS_MAX,
         };
         let session_expiry_secs = self.config.session_expiry_secs.min(expiry_secs_max);
         LinkConfig { session_expiry_secs, keep_alive_secs: self.asked_keep_alive_secs, ..self.config.clone() }
@@ -41,12 +41,12 @@ impl Session {
         }
         self.publish_offline(out);
         match self.login_mode.protocol {
-            Protocol::V5 => out.put_slice(&DISCONNECT_AND_END_SESSION),
-            Protocol::V4 => {
+            MqttVersion::V5 => out.put_slice(&DISCONNECT_AND_END_SESSION),
+            MqttVersion::V4 => {
                 // Unsubscribe from all filters, so that the session collects no more messages: an MQTT 3.1.1
                 // DISCONNECT cannot end a persistent session.
                 let names: Vec<String> = self.filters.names().map(str::to_owned).collect();
-                if self.session_terms == SessionTerms::Long && !names.is_empty() {
+                if self.session_mode == SessionMode::Long && !names.is_empty() {
                     // Ignore an encoding error, which cannot occur: the same filters were encoded for SUBSCRIBE.
                     let _too_long = self.codec.unsubscribe(LAST_UNSUBSCRIBE_ID, &names, out);
                 }

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use tidegate_model::Mono;
 use tidegate_model::api::RetainHandling;
 
-use super::Session;
+use super::MqttClient;
 use super::packets::FAILURE;
 use crate::requests::OutMessage;
 use crate::upstream::EncodeError;
@@ -23,14 +23,14 @@ const GAP_CLOSES_MAX: u8 = 3;
 
 /// The requests around tries, over all connections.
 #[derive(Debug, Default)]
-pub(super) struct Gaps {
+pub(super) struct SubscriptionGaps {
     last_id: u16,
     awaits_unsuback: bool,
     /// The connections in a row that the central broker has ended instead of acknowledging an UNSUBSCRIBE.
     closes: u8,
 }
 
-impl Gaps {
+impl SubscriptionGaps {
     pub(super) fn on_login(&mut self) {
         self.awaits_unsuback = false;
     }
@@ -49,7 +49,7 @@ impl Gaps {
     }
 }
 
-impl Session {
+impl MqttClient {
     /// Appends an UNSUBSCRIBE for each of the bridge's filters that match `message`, then the message, and then a
     /// SUBSCRIBE for each of those filters. After an error, `out` may have a part of that.
     pub(super) fn publish_in_gap(

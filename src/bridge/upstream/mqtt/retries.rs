@@ -8,11 +8,11 @@
 
 use tidegate_model::Mono;
 
-use super::{Session, Stage};
+use super::{MqttClient, Stage};
 use crate::presence::PresenceTopic;
-use crate::requests::Outcome;
+use crate::requests::UpstreamOutcome;
 
-impl Session {
+impl MqttClient {
     /// When the next try is due.
     pub(super) fn retry_at(&self) -> Option<Mono> {
         if self.stage != Stage::Open {
@@ -31,7 +31,7 @@ impl Session {
         if self.allowed_relogin_at().is_some_and(|at| at <= now) {
             self.relogin_at = None;
             self.login_fallback.begin_relogin(self.address);
-            self.outcomes.push_back(Outcome::LoginOutdated);
+            self.outcomes.push_back(UpstreamOutcome::LoginOutdated);
         } else {
             self.filters.retry(!self.is_login_expired, now);
             self.send_next_request(now);
@@ -60,6 +60,6 @@ impl Session {
         // Count an unacknowledged online state as missing, since the broker still shows the last connection's will.
         let is_ignored = self.presence_reporter.awaits(PresenceTopic::Online)
             && self.login_fallback.has_accepted_online(self.address);
-        self.lacks_presence() || self.presence_reporter.is_any_refused() || is_ignored
+        self.lacks_presence() || self.presence_reporter.is_any_rejected() || is_ignored
     }
 }

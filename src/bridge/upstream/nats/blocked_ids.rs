@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::requests::Tag;
+use crate::requests::MessageTag;
 
 /// The most messages with a blocked ID: more than the adaptive window and the quarantine hold together.
 /// Forgetting one loses nothing, because its IDs are then tried from the first.
@@ -21,7 +21,7 @@ pub(super) const CHANGES_PER_CONNECTION_MAX: u32 = 100;
 
 /// What to do with a message whose ID is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Remedy {
+pub(super) enum BlockedIdRemedy {
     /// Resend it with the same ID, after a pause.
     Pause,
     /// Resend it at once. It has its next ID.
@@ -33,7 +33,7 @@ pub(super) enum Remedy {
 /// The unacknowledged messages whose ID was blocked.
 #[derive(Debug, Default)]
 pub(super) struct BlockedIds {
-    messages: BTreeMap<Tag, Changes>,
+    messages: BTreeMap<MessageTag, Changes>,
 }
 
 /// How often the ID of a message was changed.
@@ -46,31 +46,31 @@ struct Changes {
 impl BlockedIds {
     /// Records that the present ID of the message `tag` is blocked. `has_waited`: the message has already
     /// had a pause since it was last sent.
-    pub(super) fn blocked(&mut self, tag: Tag, has_waited: bool) -> Remedy {
+    pub(super) fn blocked(&mut self, tag: MessageTag, has_waited: bool) -> BlockedIdRemedy {
         let is_first = !self.messages.contains_key(&tag);
         if is_first && self.messages.len() == MESSAGES_MAX {
             self.messages.pop_first();
         }
         let changes = self.messages.entry(tag).or_default();
         if is_first && !has_waited {
-            return Remedy::Pause;
+            return BlockedIdRemedy::Pause;
         }
         if changes.on_connection == CHANGES_PER_CONNECTION_MAX {
-            return Remedy::Reconnect;
+            return BlockedIdRemedy::Reconnect;
         }
         changes.total += 1;
         changes.on_connection += 1;
-        Remedy::NextId
+        BlockedIdRemedy::NextId
     }
 
     /// The ID that replaces `id`, which is that of the message `tag`. `None`: it keeps its own.
-    pub(super) fn replacement(&self, tag: Tag, id: &str) -> Option<String> {
+    pub(super) fn replacement(&self, tag: MessageTag, id: &str) -> Option<String> {
         let changes = self.messages.get(&tag)?.total;
         (changes > 0).then(|| format!("{id}~{changes}"))
     }
 
     /// Forgets a message that will not be sent again.
-    pub(super) fn forget(&mut self, tag: Tag) {
+    pub(super) fn forget(&mut self, tag: MessageTag) {
         self.messages.remove(&tag);
     }
 
@@ -89,10 +89,10 @@ mod tests {
     fn messages_that_are_never_acknowledged_make_room_for_newer_ones() {
         let mut ids = BlockedIds::default();
         for tag in 0..=MESSAGES_MAX as u64 {
-            ids.blocked(Tag(tag), true);
+            ids.blocked(MessageTag(tag), true);
         }
-        assert_eq!(ids.replacement(Tag(0), "a"), None);
-        assert_eq!(ids.blocked(Tag(1), false), Remedy::NextId);
-        assert_eq!(ids.replacement(Tag(1), "b").as_deref(), Some("b~2"));
+        assert_eq!(ids.replacement(MessageTag(0), "a"), None);
+        assert_eq!(ids.blocked(MessageTag(1), false), BlockedIdRemedy::NextId);
+        assert_eq!(ids.replacement(MessageTag(1), "b").as_deref(), Some("b~2"));
     }
 }

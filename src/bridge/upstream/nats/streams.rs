@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use serde::Deserialize;
 
 use super::codec;
-use crate::requests::Tag;
+use crate::requests::MessageTag;
 
 /// The JetStream API that lists stream names.
 pub(crate) const NAMES_SUBJECT: &str = "$JS.API.STREAM.NAMES";
@@ -23,9 +23,9 @@ const CHECKS_SKIPPED: u8 = 15;
 pub(crate) struct StreamLookup {
     /// The oldest unacknowledged message at the previous periodic check. If it is still the oldest at the
     /// next, its stream may be missing.
-    oldest: Option<Tag>,
+    oldest: Option<MessageTag>,
     /// The message for whose subject the stream names were requested, until the reply arrives.
-    requested: Option<Tag>,
+    requested: Option<MessageTag>,
     skipped: u8,
     /// Whether the server forbids this user to list streams.
     pub is_forbidden: bool,
@@ -34,7 +34,7 @@ pub(crate) struct StreamLookup {
 impl StreamLookup {
     /// Appends a request for the streams that capture `subject`, if the oldest unacknowledged message, `tag`,
     /// is the same as at the previous call. Sends none while an earlier request is recent or pending.
-    pub(crate) fn check(&mut self, tag: Tag, subject: &str, inbox: &str, out: &mut BytesMut) {
+    pub(crate) fn check(&mut self, tag: MessageTag, subject: &str, inbox: &str, out: &mut BytesMut) {
         self.skipped = self.skipped.saturating_sub(1);
         if self.oldest.replace(tag) != Some(tag) || self.skipped > 0 || self.requested.is_some() {
             return;
@@ -47,7 +47,7 @@ impl StreamLookup {
     }
 
     /// Ends the pending request for stream names. Returns the message whose subject it asked about.
-    pub(crate) fn finish(&mut self) -> Option<Tag> {
+    pub(crate) fn finish(&mut self) -> Option<MessageTag> {
         self.requested.take()
     }
 }
@@ -66,19 +66,19 @@ pub(crate) fn lists_no_stream(reply: &[u8]) -> bool {
 /// Notices that a stream has stored messages in another order than they were sent in. That happens when it
 /// rejects one message and stores those behind it.
 #[derive(Debug, Default)]
-pub(crate) struct OrderCheck {
+pub(crate) struct StreamOrderCheck {
     /// The previous acknowledgement: message, stream and sequence number.
-    previous: Option<(Tag, String, u64)>,
+    previous: Option<(MessageTag, String, u64)>,
 }
 
-impl OrderCheck {
+impl StreamOrderCheck {
     /// Records that `stream` has stored the message `tag` at `sequence`. Returns a warning if the previously
     /// acknowledged message was sent earlier but stored later.
-    pub(crate) fn acknowledged(&mut self, tag: Tag, stream: String, sequence: u64) -> Option<String> {
+    pub(crate) fn acknowledged(&mut self, tag: MessageTag, stream: String, sequence: u64) -> Option<String> {
         let is_reordered = self.previous.as_ref().is_some_and(|(previous_tag, previous_stream, previous)| {
             *previous_tag < tag && *previous > sequence && *previous_stream == stream
         });
-        let remark = is_reordered.then(|| {
+        let warning = is_reordered.then(|| {
             format!(
                 "the stream {} has stored messages out of order, after it rejected an earlier one: raise \
                  its limits, or set window = 1",
@@ -86,6 +86,6 @@ impl OrderCheck {
             )
         });
         self.previous = Some((tag, stream, sequence));
-        remark
+        warning
     }
 }

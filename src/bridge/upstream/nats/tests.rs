@@ -6,8 +6,8 @@ use tidegate_model::{Message, MessageHead, Mono, Wall};
 use super::*;
 use crate::config::Rule;
 use crate::config::address::Address;
-use crate::requests::Stamps;
-use crate::upstream::Conversation;
+use crate::requests::MessageStamps;
+use crate::upstream::ProtocolClient;
 
 const SECOND: u64 = 1_000_000;
 const INFO: &str = "INFO {\"server_id\":\"S\",\"client_id\":7,\"max_payload\":300,\"headers\":true}\r\n";
@@ -23,13 +23,13 @@ fn config() -> LinkConfig {
     }
 }
 
-fn written(session: &mut Session<Nats>) -> String {
+fn written(session: &mut PublishOnlyClient<NatsDialect>) -> String {
     let mut out = BytesMut::new();
     session.take_output(&mut out);
     String::from_utf8(out.to_vec()).unwrap()
 }
 
-fn receive(session: &mut Session<Nats>, text: &str) -> Vec<Outcome> {
+fn receive(session: &mut PublishOnlyClient<NatsDialect>, text: &str) -> Vec<UpstreamOutcome> {
     let mut input = BytesMut::from(text.as_bytes());
     std::iter::from_fn(|| session.receive(&mut input, Mono(0))).collect()
 }
@@ -38,7 +38,7 @@ fn login(username: &str, password: &str) -> Credentials {
     Credentials { username: username.into(), password: password.into() }
 }
 
-fn open() -> Session<Nats> {
+fn open() -> PublishOnlyClient<NatsDialect> {
     let mut session = session(&config());
     session.open(0, login("gateway", "s\"ecret"), Mono(0)).unwrap();
     assert_eq!(written(&mut session), "", "the server speaks first");
@@ -47,15 +47,18 @@ fn open() -> Session<Nats> {
     assert!(said.starts_with("CONNECT {") && said.ends_with("}\r\nSUB _INBOX.S.7.* 1\r\nPING\r\n"), "{said}");
     assert!(said.contains("\"no_responders\":true,\"user\":\"gateway\",\"pass\":\"s\\\"ecret\"}"), "{said}");
     let outcomes = receive(&mut session, "PONG\r\n");
-    assert!(matches!(&outcomes[..], [Outcome::Welcome(_), Outcome::Ready]), "{outcomes:?}");
+    assert!(
+        matches!(&outcomes[..], [UpstreamOutcome::LoginAccepted(_), UpstreamOutcome::Ready]),
+        "{outcomes:?}"
+    );
     session
 }
 
-fn message(tag: u64, number: u16, payload: &[u8]) -> Request {
+fn message(tag: u64, number: u16, payload: &[u8]) -> UpstreamRequest {
     let head = MessageHead { published: Wall(1_797_844_500_000), ..MessageHead::default() };
-    Request::Send(OutMessage {
-        tag: Some(Tag(tag)),
-        stamps: Stamps { id: Some(format!("run-{number}")), ..Stamps::default() },
+    UpstreamRequest::Send(OutMessage {
+        tag: Some(MessageTag(tag)),
+        stamps: MessageStamps { id: Some(format!("run-{number}")), ..MessageStamps::default() },
         duplicate: false,
         retain: false,
         topic: format!("plant.{tag}"),
@@ -64,7 +67,7 @@ fn message(tag: u64, number: u16, payload: &[u8]) -> Request {
     })
 }
 
-fn send(session: &mut Session<Nats>, tag: u64) {
+fn send(session: &mut PublishOnlyClient<NatsDialect>, tag: u64) {
     session.send(&message(tag, 1, b""), Mono(0), &mut BytesMut::new()).unwrap();
 }
 
@@ -83,13 +86,16 @@ fn a_message_carries_its_id_in_the_header_that_streams_read() {
 
 #[test]
 fn the_answer_of_the_stream_decides_what_becomes_of_a_message() {
-    let refused = |how| Outcome::Refused { tag: Tag(1), how, why: "why not (10054)".into() };
+    let refused = |how| UpstreamOutcome::Rejected { tag: MessageTag(1), how, why: "why not (10054)".into() };
     for (text, expected) in [
-        ("{\"stream\":\"S\",\"seq\":1}", Some(Outcome::Acknowledged(Tag(1)))),
-        ("{\"stream\":\"S\",\"seq\":1,\"duplicate\":true}", Some(Outcome::Acknowledged(Tag(1)))),
+        ("{\"stream\":\"S\",\"seq\":1}", Some(UpstreamOutcome::Acknowledged(MessageTag(1)))),
+        (
+            "{\"stream\":\"S\",\"seq\":1,\"duplicate\":true}",
+            Some(UpstreamOutcome::Acknowledged(MessageTag(1))),
+        ),
         (
             "{\"error\":{\"code\":400,\"err_code\":10054,\"description\":\"why\\nnot\"}}",
-            Some(refused(Refused::ForGood)),
+            Some(refused(MessageRejection::Permanent)),
         ),
         (
             "{\"error\":{\"code\":503,\"err_code\":10077,\"description\":\"maximum messages exceeded\"},\"stream\":\"S\"}",
@@ -103,7 +109,10 @@ fn the_answer_of_the_stream_decides_what_becomes_of_a_message() {
         match expected {
             Some(expected) => assert_eq!(found, [expected]),
             None => {
-                assert!(matches!(&found[..], [Outcome::Over { cause: Cause::Unrelated, .. }]), "{found:?}")
+                assert!(
+                    matches!(&found[..], [UpstreamOutcome::Over { cause: DisconnectCause::Unrelated, .. }]),
+                    "{found:?}"
+                )
             }
         }
     }
@@ -114,7 +123,9 @@ fn a_subject_without_a_stream_makes_the_link_wait_and_say_which() {
     let mut session = open();
     send(&mut session, 1);
     let found = receive(&mut session, "HMSG _INBOX.S.7.1 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n");
-    let [Outcome::Over { cause: Cause::Unrelated, why }] = &found[..] else { panic!("{found:?}") };
+    let [UpstreamOutcome::Over { cause: DisconnectCause::Unrelated, why }] = &found[..] else {
+        panic!("{found:?}")
+    };
     assert!(why.contains("no stream of the central broker captures the subject plant.1"), "{why}");
     assert!(why.contains("or its stream has no leader"), "a cluster answers so in each election: {why}");
 }
@@ -138,12 +149,15 @@ fn while_a_link_waits_for_a_stream_each_connection_costs_one_message_and_the_lin
         let found = receive(&mut session, &answer(1, answered));
         match answered == full {
             true => assert_eq!(found, first, "the same words, so that they are logged once"),
-            false => assert!(matches!(found[..], [Outcome::Welcome(_), Outcome::Ready]), "{found:?}"),
+            false => assert!(
+                matches!(found[..], [UpstreamOutcome::LoginAccepted(_), UpstreamOutcome::Ready]),
+                "{found:?}"
+            ),
         }
     }
     send(&mut session, 1);
     let known = answer(1, "{\"stream\":\"S\",\"seq\":1,\"duplicate\":true}");
-    assert_eq!(receive(&mut session, &known), [Outcome::Acknowledged(Tag(1))]);
+    assert_eq!(receive(&mut session, &known), [UpstreamOutcome::Acknowledged(MessageTag(1))]);
 }
 
 #[test]
@@ -158,7 +172,7 @@ fn a_standby_that_takes_a_message_does_not_hide_that_no_stream_takes_it_at_prima
         session.open(address, login("", ""), Mono(0)).unwrap();
         assert_eq!(receive(&mut session, &format!("{INFO}PONG\r\n")), [], "address {address}");
         let found = receive(&mut session, &answer(1, answered));
-        assert_eq!(found.contains(&Outcome::Ready), answered == taken, "{found:?}");
+        assert_eq!(found.contains(&UpstreamOutcome::Ready), answered == taken, "{found:?}");
     }
 }
 
@@ -170,7 +184,7 @@ fn a_message_that_waits_for_a_stream_and_is_thrown_away_here_does_not_arrive_lat
     session.attached();
     session.open(0, login("", ""), Mono(0)).unwrap();
     let found = receive(&mut session, &format!("{INFO}PONG\r\n"));
-    assert!(matches!(found[..], [Outcome::Welcome(_), Outcome::Ready]), "{found:?}");
+    assert!(matches!(found[..], [UpstreamOutcome::LoginAccepted(_), UpstreamOutcome::Ready]), "{found:?}");
     assert!(!written(&mut session).contains("HPUB"));
 }
 
@@ -179,11 +193,14 @@ fn what_others_answer_counts_for_nothing() {
     let mut session = open();
     send(&mut session, 1);
     for text in ["thanks", "{}", "{\"stream\":\"S\"}", "null"] {
-        assert_eq!(receive(&mut session, &answer(1, text)), [Outcome::Stray], "{text}");
+        assert_eq!(receive(&mut session, &answer(1, text)), [UpstreamOutcome::Stray], "{text}");
     }
-    assert_eq!(receive(&mut session, &answer(2, "{\"stream\":\"S\",\"seq\":1}")), [Outcome::Stray]);
+    assert_eq!(receive(&mut session, &answer(2, "{\"stream\":\"S\",\"seq\":1}")), [UpstreamOutcome::Stray]);
     let twice = answer(1, "{\"stream\":\"S\",\"seq\":1}").repeat(2);
-    assert_eq!(receive(&mut session, &twice), [Outcome::Acknowledged(Tag(1)), Outcome::Stray]);
+    assert_eq!(
+        receive(&mut session, &twice),
+        [UpstreamOutcome::Acknowledged(MessageTag(1)), UpstreamOutcome::Stray]
+    );
 }
 
 #[test]
@@ -193,17 +210,19 @@ fn a_forbidden_subject_is_the_fault_of_its_message_alone() {
         send(&mut session, tag);
     }
     let text = "-ERR 'Permissions Violation for Publish to \"plant.2\"'\r\n";
-    let [Outcome::Refused { tag: Tag(2), how: Refused::Denied, .. }] = receive(&mut session, text)[..] else {
+    let [UpstreamOutcome::Rejected { tag: MessageTag(2), how: MessageRejection::Denied, .. }] =
+        receive(&mut session, text)[..]
+    else {
         panic!("not refused")
     };
-    assert!(matches!(receive(&mut session, text)[..], [Outcome::Remark(_)]), "a message of QoS 0");
-    let ends = |session: &mut Session<Nats>, text: &str| match &receive(session, text)[..] {
-        [Outcome::Over { cause, .. }] => *cause,
+    assert!(matches!(receive(&mut session, text)[..], [UpstreamOutcome::Warning(_)]), "a message of QoS 0");
+    let ends = |session: &mut PublishOnlyClient<NatsDialect>, text: &str| match &receive(session, text)[..] {
+        [UpstreamOutcome::Over { cause, .. }] => *cause,
         other => panic!("{other:?}"),
     };
-    assert_eq!(ends(&mut session, "-ERR 'Maximum Payload Violation'\r\n"), Cause::MessageRefused);
-    assert_eq!(ends(&mut open(), "-ERR 'Stale Connection'\r\n"), Cause::Dismissed);
-    assert_eq!(ends(&mut open(), "GET / HTTP/1.1\r\n"), Cause::ProtocolError);
+    assert_eq!(ends(&mut session, "-ERR 'Maximum Payload Violation'\r\n"), DisconnectCause::MessageRejected);
+    assert_eq!(ends(&mut open(), "-ERR 'Stale Connection'\r\n"), DisconnectCause::Dismissed);
+    assert_eq!(ends(&mut open(), "GET / HTTP/1.1\r\n"), DisconnectCause::ProtocolError);
 }
 
 #[test]
@@ -220,8 +239,8 @@ fn a_subject_that_no_stream_can_take_is_the_fault_of_its_message_alone() {
     let mut out = BytesMut::new();
     // What `remote_topic = "sites.%t"` makes of topics with dots.
     for topic in ["sites.a%2Fb.", "sites..", "sites.a..b"] {
-        let Request::Send(message) = message(1, 1, b"") else { panic!("it is sent") };
-        let request = Request::Send(OutMessage { topic: topic.into(), ..message });
+        let UpstreamRequest::Send(message) = message(1, 1, b"") else { panic!("it is sent") };
+        let request = UpstreamRequest::Send(OutMessage { topic: topic.into(), ..message });
         let why = session.send(&request, Mono(0), &mut out).unwrap_err().to_string();
         assert!(why.contains(topic) && out.is_empty(), "{why}");
     }
@@ -234,7 +253,7 @@ fn a_login_that_cannot_work_says_what_to_do() {
         session.open(0, login, Mono(0)).unwrap();
         let mut found = receive(&mut session, info);
         found.extend(receive(&mut session, rest));
-        let Some(Outcome::Over { cause: Cause::LoginRefused, why }) = found.pop() else {
+        let Some(UpstreamOutcome::Over { cause: DisconnectCause::LoginRejected, why }) = found.pop() else {
             panic!("{found:?}")
         };
         why
@@ -264,11 +283,14 @@ fn both_sides_ask_for_signs_of_life() {
     assert_eq!(written(&mut session), "PING\r\n");
     assert_eq!(session.next_deadline(), Some(Mono(65 * SECOND)));
     session.handle_timeout(Mono(65 * SECOND));
-    assert!(matches!(receive(&mut session, "")[..], [Outcome::Over { cause: Cause::Silent, .. }]));
+    assert!(matches!(
+        receive(&mut session, "")[..],
+        [UpstreamOutcome::Over { cause: DisconnectCause::Silent, .. }]
+    ));
 }
 
 /// A session whose only message has been unacknowledged for two seconds.
-fn after_silence() -> Session<Nats> {
+fn after_silence() -> PublishOnlyClient<NatsDialect> {
     let mut session = open();
     send(&mut session, 1);
     session.handle_timeout(Mono(SECOND));
@@ -288,18 +310,20 @@ fn names(total: u64) -> String {
 #[test]
 fn a_subject_with_a_subscriber_and_no_stream_is_named() {
     let found = receive(&mut after_silence(), &names(0));
-    let [Outcome::Over { cause: Cause::Unrelated, why }] = &found[..] else { panic!("{found:?}") };
+    let [UpstreamOutcome::Over { cause: DisconnectCause::Unrelated, why }] = &found[..] else {
+        panic!("{found:?}")
+    };
     assert!(why.contains("no stream of the central broker captures the subject plant.1"), "{why}");
     let forbidden = "-ERR 'Permissions Violation for Publish to \"$JS.API.STREAM.NAMES\"'\r\n";
     let found = receive(&mut after_silence(), forbidden);
-    assert!(matches!(&found[..], [Outcome::Remark(text)] if text.contains("plant.1")), "{found:?}");
+    assert!(matches!(&found[..], [UpstreamOutcome::Warning(text)] if text.contains("plant.1")), "{found:?}");
 }
 
 #[test]
 fn a_slow_stream_or_uplink_is_not_taken_for_a_missing_stream() {
     assert_eq!(receive(&mut after_silence(), &names(1)), []);
     let late = answer(1, "{\"stream\":\"S\",\"seq\":1}") + &names(0);
-    assert_eq!(receive(&mut after_silence(), &late), [Outcome::Acknowledged(Tag(1))]);
+    assert_eq!(receive(&mut after_silence(), &late), [UpstreamOutcome::Acknowledged(MessageTag(1))]);
 }
 
 #[test]
@@ -312,7 +336,7 @@ fn a_stream_that_has_stored_messages_out_of_order_is_named() {
     assert_eq!(receive(&mut session, &(stored(1, "A", 9) + &stored(2, "B", 8))).len(), 2, "two streams");
     let found = receive(&mut session, &stored(3, "B", 7));
     assert!(
-        matches!(&found[..], [Outcome::Acknowledged(_), Outcome::Remark(text)] if text.contains("window = 1"))
+        matches!(&found[..], [UpstreamOutcome::Acknowledged(_), UpstreamOutcome::Warning(text)] if text.contains("window = 1"))
     );
 }
 
@@ -325,30 +349,36 @@ fn ids(text: &str) -> Vec<String> {
 }
 
 /// Sends a message whose own ID is `run-1`, and returns the ID on the wire.
-fn sent_id(session: &mut Session<Nats>, tag: u64) -> String {
+fn sent_id(session: &mut PublishOnlyClient<NatsDialect>, tag: u64) -> String {
     let mut out = BytesMut::new();
     session.send(&message(tag, 1, b""), Mono(0), &mut out).unwrap();
     ids(&String::from_utf8_lossy(&out)).concat()
 }
 
 /// Answers that the ID of message 1 is blocked, and returns the one with which it is resent at once.
-fn next_id(session: &mut Session<Nats>) -> String {
+fn next_id(session: &mut PublishOnlyClient<NatsDialect>) -> String {
     written(session);
     assert_eq!(receive(session, &answer(1, BLOCKED)), []);
     ids(&written(session)).concat()
 }
 
-fn reconnect(session: &mut Session<Nats>) {
+fn reconnect(session: &mut PublishOnlyClient<NatsDialect>) {
     session.open(0, login("", ""), Mono(0)).unwrap();
     assert_eq!(receive(session, &format!("{INFO}PONG\r\n")), []);
 }
 
 /// A session that has resent message 1, after its ID was blocked once.
-fn after_blocked_id() -> Session<Nats> {
+fn after_blocked_id() -> PublishOnlyClient<NatsDialect> {
     let mut session = open();
     send(&mut session, 1);
     let found = receive(&mut session, &answer(1, BLOCKED));
-    assert!(matches!(found[..], [Outcome::Refused { tag: Tag(1), how: Refused::Perhaps, .. }]), "{found:?}");
+    assert!(
+        matches!(
+            found[..],
+            [UpstreamOutcome::Rejected { tag: MessageTag(1), how: MessageRejection::Unspecified, .. }]
+        ),
+        "{found:?}"
+    );
     assert_eq!(written(&mut session), "", "the link pauses first");
     assert_eq!(sent_id(&mut session, 1), "run-1");
     session
@@ -357,7 +387,7 @@ fn after_blocked_id() -> Session<Nats> {
 #[test]
 fn a_message_whose_other_copy_is_being_replicated_is_resent_with_the_same_id() {
     let known = answer(1, r#"{"stream":"S","seq":5,"duplicate":true}"#);
-    assert_eq!(receive(&mut after_blocked_id(), &known), [Outcome::Acknowledged(Tag(1))]);
+    assert_eq!(receive(&mut after_blocked_id(), &known), [UpstreamOutcome::Acknowledged(MessageTag(1))]);
 }
 
 #[test]
@@ -366,7 +396,7 @@ fn an_id_that_stays_blocked_is_numbered_until_the_stream_stores_the_message() {
     assert_eq!(next_id(&mut session), "run-1~1");
     assert_eq!(next_id(&mut session), "run-1~2");
     assert_eq!(sent_id(&mut session, 2), "run-1", "other messages keep their ID");
-    assert_eq!(receive(&mut session, &answer(1, STORED)), [Outcome::Acknowledged(Tag(1))]);
+    assert_eq!(receive(&mut session, &answer(1, STORED)), [UpstreamOutcome::Acknowledged(MessageTag(1))]);
 }
 
 #[test]
@@ -375,11 +405,14 @@ fn the_message_that_tests_a_full_stream_changes_its_id_at_once_and_keeps_the_one
     send(&mut session, 1);
     for id in ["run-1~1", "run-1~2"] {
         let found = receive(&mut session, &answer(1, FULL));
-        assert!(matches!(found[..], [Outcome::Over { cause: Cause::Unrelated, .. }]), "{found:?}");
+        assert!(
+            matches!(found[..], [UpstreamOutcome::Over { cause: DisconnectCause::Unrelated, .. }]),
+            "{found:?}"
+        );
         reconnect(&mut session);
         assert_eq!(next_id(&mut session), id);
     }
-    assert!(receive(&mut session, &answer(1, STORED)).contains(&Outcome::Ready));
+    assert!(receive(&mut session, &answer(1, STORED)).contains(&UpstreamOutcome::Ready));
     assert_eq!(sent_id(&mut session, 1), "run-1~2");
     session.attached();
     assert_eq!(sent_id(&mut session, 1), "run-1", "the tag may now be that of another message");
@@ -393,8 +426,11 @@ fn a_server_that_blocks_every_id_gets_a_bounded_number_on_each_connection() {
         next_id(&mut session);
     }
     let found = receive(&mut session, &answer(1, BLOCKED));
-    assert!(matches!(found[..], [Outcome::Over { cause: Cause::Unrelated, .. }]), "{found:?}");
+    assert!(
+        matches!(found[..], [UpstreamOutcome::Over { cause: DisconnectCause::Unrelated, .. }]),
+        "{found:?}"
+    );
     reconnect(&mut session);
     assert_eq!(next_id(&mut session), format!("run-1~{}", changes + 1));
-    assert!(receive(&mut session, &answer(1, STORED)).contains(&Outcome::Ready));
+    assert!(receive(&mut session, &answer(1, STORED)).contains(&UpstreamOutcome::Ready));
 }

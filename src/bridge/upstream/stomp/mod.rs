@@ -11,13 +11,17 @@ mod tests;
 
 use bytes::{Buf, BufMut, BytesMut};
 use tidegate_stomp::client::{Client, Login};
-use tidegate_stomp::{Command, DecodeLimits, Decoded, Frame, FrameWriter, HeartBeat, Version};
+use tidegate_stomp::{Command, DecodeLimits, DecodeOutcome, Frame, FrameWriter, HeartBeat, Version};
 
-use super::publish_only::{Dialect, Heartbeats, Received, Session, headers, one_line};
+use super::publish_only::{
+    FrameOutcome, HeartbeatIntervals, PublishDialect, PublishOnlyClient, headers, one_line,
+};
 use super::{DecodeError, EncodeError, packet_log};
 use crate::config::{LinkConfig, Rule};
-use crate::requests::{Cause, Credentials, OutMessage, Outcome, Refused, Request, Tag};
-use server::Server;
+use crate::requests::{
+    Credentials, DisconnectCause, MessageRejection, MessageTag, OutMessage, UpstreamOutcome, UpstreamRequest,
+};
+use server::ServerKind;
 
 /// Limits for incoming frames, which are only RECEIPTs and short ERRORs.
 const LIMITS: DecodeLimits = DecodeLimits {
@@ -37,24 +41,24 @@ const MESSAGE_ERRORS: [&str; 4] =
     ["access_refused", "invalid destination", "unknown destination", "precondition_failed - message size"];
 
 /// A STOMP client for the bridge with `config`, not yet connected.
-pub fn session(config: &LinkConfig) -> Session<Stomp> {
-    Session::new(Stomp::new(config))
+pub fn session(config: &LinkConfig) -> PublishOnlyClient<StompDialect> {
+    PublishOnlyClient::new(StompDialect::new(config))
 }
 
 /// Encodes a bridge's messages as STOMP frames, and decodes the central broker's responses.
 #[derive(Debug)]
-pub struct Stomp {
+pub struct StompDialect {
     bridge: String,
     client: Client,
     virtual_host: String,
     keep_alive_millis: u32,
     frame_bytes_max: u32,
     rules: Vec<Rule>,
-    server: Server,
-    remark: Option<&'static str>,
+    server: ServerKind,
+    warning: Option<&'static str>,
 }
 
-impl Stomp {
+impl StompDialect {
     fn new(config: &LinkConfig) -> Self {
         Self {
             bridge: config.name.clone(),
@@ -63,8 +67,8 @@ impl Stomp {
             keep_alive_millis: u32::from(config.keep_alive_secs) * 1000,
             frame_bytes_max: config.packet_bytes_max,
             rules: config.out.clone(),
-            server: Server::default(),
-            remark: None,
+            server: ServerKind::default(),
+            warning: None,
         }
     }
 
@@ -78,7 +82,7 @@ impl Stomp {
         let payload = message.message.payload().len();
         let mut frame = FrameWriter::new(out, self.client.version(), Command::Send)?;
         frame.content_length(payload)?.header("destination", &message.topic)?;
-        if let Some(Tag(tag)) = message.tag {
+        if let Some(MessageTag(tag)) = message.tag {
             frame.header("persistent", "true")?.display("receipt", format_args!("{tag}"))?;
         }
         let millis = message.expiry_secs.map(|secs| u64::from(secs) * 1000);
@@ -94,7 +98,7 @@ impl Stomp {
             frame.header("destination-type", "ANYCAST")?;
         }
         let mut headers = headers(message);
-        self.remark = self.server.fit(&mut headers).or(self.remark);
+        self.warning = self.server.fit(&mut headers).or(self.warning);
         frame.headers(headers)?;
         frame.end_headers(payload)
     }
@@ -118,34 +122,34 @@ impl Stomp {
 
     /// Interprets a frame from the central broker. `receipt-id` names the message that a RECEIPT or ERROR is
     /// about. An ERROR without it ends the connection.
-    fn on_frame(&mut self, frame: &Frame<'_>) -> Received {
-        let receipt = frame.headers.get("receipt-id").and_then(|id| id.parse().ok()).map(Tag);
-        Received::Outcome(match (frame.command, receipt) {
+    fn on_frame(&mut self, frame: &Frame<'_>) -> FrameOutcome {
+        let receipt = frame.headers.get("receipt-id").and_then(|id| id.parse().ok()).map(MessageTag);
+        FrameOutcome::Outcome(match (frame.command, receipt) {
             (Command::Connected, _) => {
-                self.server = Server::named(frame.headers.get("server").as_deref());
-                let remarks = receipt_remark(&self.rules, self.server).into_iter().collect();
+                self.server = ServerKind::named(frame.headers.get("server").as_deref());
+                let warnings = receipt_warning(&self.rules, self.server).into_iter().collect();
                 let theirs = frame.headers.get("heart-beat").and_then(|text| HeartBeat::parse(&text));
-                return Received::Welcome(self.heartbeats(theirs.unwrap_or_default()), remarks);
+                return FrameOutcome::LoginAccepted(self.heartbeats(theirs.unwrap_or_default()), warnings);
             }
-            (Command::Receipt, Some(tag)) => Outcome::Acknowledged(tag),
+            (Command::Receipt, Some(tag)) => UpstreamOutcome::Acknowledged(tag),
             (Command::Error, Some(tag)) => {
                 let why = error_text(frame);
-                Outcome::Refused { tag, how: refusal(&why), why }
+                UpstreamOutcome::Rejected { tag, how: classify_message_error(&why), why }
             }
             (Command::Error, None) => {
                 let why = error_text(frame);
-                Outcome::over(cause(&why), why)
+                UpstreamOutcome::over(cause(&why), why)
             }
-            _ => Outcome::Stray,
+            _ => UpstreamOutcome::Stray,
         })
     }
 
     /// Negotiates the heartbeat intervals with the central broker's offer, `theirs`. For a margin, the bridge
     /// sends twice as often as agreed, and tolerates twice the agreed silence.
-    fn heartbeats(&self, theirs: HeartBeat) -> Heartbeats {
+    fn heartbeats(&self, theirs: HeartBeat) -> HeartbeatIntervals {
         let ours = self.offered_heart_beat();
         let interval = |millis: u32| Some(u64::from(millis)).filter(|millis| *millis > 0);
-        Heartbeats {
+        HeartbeatIntervals {
             every: interval(ours.interval_to(theirs)).map(|millis| millis / 2),
             silence_max: interval(theirs.interval_to(ours)).map(|millis| millis * 2),
         }
@@ -156,7 +160,7 @@ impl Stomp {
     }
 }
 
-impl Dialect for Stomp {
+impl PublishDialect for StompDialect {
     /// Resets the decoder for a new connection, and appends the login frame to `out`.
     fn begin(&mut self, _address: usize, login: Credentials, out: &mut BytesMut) -> Result<(), EncodeError> {
         self.client = Client::new(LIMITS);
@@ -174,24 +178,24 @@ impl Dialect for Stomp {
     }
 
     /// Appends the STOMP frame or heartbeat for `request` to `out`.
-    fn encode(&mut self, request: &Request, out: &mut BytesMut) -> Result<(), EncodeError> {
+    fn encode(&mut self, request: &UpstreamRequest, out: &mut BytesMut) -> Result<(), EncodeError> {
         match request {
-            Request::Send(message) => self.send(message, out)?,
-            Request::Goodbye { .. } | Request::Leave { .. } => {
+            UpstreamRequest::Send(message) => self.send(message, out)?,
+            UpstreamRequest::Goodbye { .. } | UpstreamRequest::Leave { .. } => {
                 let mut frame = Vec::new();
                 self.client.disconnect(&mut frame, "goodbye").map_err(EncodeError::StompFrame)?;
                 out.put_slice(&frame);
             }
             // Send a heartbeat as the ping. It gets no response, so only `ack_timeout` counts.
-            Request::Probe => self.heartbeat(out),
+            UpstreamRequest::Ping => self.heartbeat(out),
             // Send nothing, since a STOMP bridge receives no messages to acknowledge.
-            Request::Accept(_) => {}
+            UpstreamRequest::Accept(_) => {}
         }
         Ok(())
     }
 
-    fn take_remark(&mut self) -> Option<String> {
-        self.remark.take().map(str::to_owned)
+    fn take_warning(&mut self) -> Option<String> {
+        self.warning.take().map(str::to_owned)
     }
 
     fn log_sent(&self, bytes: &[u8]) {
@@ -202,12 +206,12 @@ impl Dialect for Stomp {
         out.put_u8(b'\n');
     }
 
-    fn receive(&mut self, input: &mut BytesMut, _out: &mut BytesMut) -> Result<Received, DecodeError> {
+    fn receive(&mut self, input: &mut BytesMut, _out: &mut BytesMut) -> Result<FrameOutcome, DecodeError> {
         let decoded = self.client.receive(input);
         let (consumed, received) = match decoded.map_err(|e| DecodeError::NotStomp(e.to_string()))? {
-            Decoded::Frame { frame, consumed } => (consumed, self.on_frame(&frame)),
-            Decoded::Gap { consumed } => (consumed, Received::Nothing),
-            Decoded::Incomplete { .. } => return Ok(Received::Incomplete),
+            DecodeOutcome::Frame { frame, consumed } => (consumed, self.on_frame(&frame)),
+            DecodeOutcome::Gap { consumed } => (consumed, FrameOutcome::Nothing),
+            DecodeOutcome::Incomplete { .. } => return Ok(FrameOutcome::Incomplete),
         };
         if packet_log::is_on() {
             packet_log::stomp_frames(&self.bridge, "received", &input[..consumed]);
@@ -238,25 +242,29 @@ fn without_frame(text: &str) -> String {
 
 /// Classifies the ERROR for a message by its text, since STOMP has no reason codes. ActiveMQ's wording for a
 /// missing right is a denial, like 0x87 in MQTT 5.0.
-fn refusal(why: &str) -> Refused {
-    if why.contains("is not authorized to write to") { Refused::Denied } else { Refused::Perhaps }
+fn classify_message_error(why: &str) -> MessageRejection {
+    if why.contains("is not authorized to write to") {
+        MessageRejection::Denied
+    } else {
+        MessageRejection::Unspecified
+    }
 }
 
 /// Classifies an ERROR that names no message. A broker announces its shutdown with the same frame that
 /// rejects a message, and RabbitMQ also reports a queue that is down in that way. So any text but
 /// [`MESSAGE_ERRORS`] proves no more than a close does.
-fn cause(why: &str) -> Cause {
+fn cause(why: &str) -> DisconnectCause {
     let why = why.to_ascii_lowercase();
     if MESSAGE_ERRORS.iter().any(|words| why.contains(words)) {
-        return Cause::MessageRefused;
+        return DisconnectCause::MessageRejected;
     }
     let is_stopping = ["shut", "forced", "stopp"].iter().any(|word| why.contains(word));
-    if is_stopping { Cause::Dismissed } else { Cause::Closed }
+    if is_stopping { DisconnectCause::Dismissed } else { DisconnectCause::Closed }
 }
 
 /// A warning for the operator if a rule has a destination for which the broker sends a RECEIPT even when no
 /// queue has stored the message.
-fn receipt_remark(rules: &[Rule], server: Server) -> Option<String> {
+fn receipt_warning(rules: &[Rule], server: ServerKind) -> Option<String> {
     let destination = |rule: &Rule| match &rule.remote_topic {
         Some(template) => template.fill("TOPIC"),
         None => rule.remote_prefix.clone(),

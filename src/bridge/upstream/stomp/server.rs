@@ -12,7 +12,7 @@ pub type Header<'a> = (Cow<'a, str>, Cow<'a, str>);
 
 /// Which STOMP broker the bridge is connected to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Server {
+pub(crate) enum ServerKind {
     /// RabbitMQ, or a server without a name, which may be RabbitMQ.
     #[default]
     RabbitMq,
@@ -22,7 +22,7 @@ pub(crate) enum Server {
     Other,
 }
 
-impl Server {
+impl ServerKind {
     pub(crate) fn named(header: Option<&str>) -> Self {
         match header.unwrap_or_default().to_ascii_lowercase() {
             name if name.is_empty() || name.contains("rabbitmq") => Self::RabbitMq,
@@ -57,11 +57,11 @@ impl Server {
         if self != Self::RabbitMq {
             return None;
         }
-        let mut remark = None;
+        let mut warning = None;
         for (name, value) in headers.iter_mut() {
             if value.len() > SHORT_STRING_BYTES_MAX && SHORT_HEADERS.contains(&&**name) {
                 *name = format!("long-{name}").into();
-                remark = Some(
+                warning = Some(
                     "RabbitMQ accepts at most 255 bytes of a correlation id or content type: longer ones \
                      are sent in the headers long-correlation-id and long-content-type",
                 );
@@ -70,11 +70,11 @@ impl Server {
         let count = headers.len();
         headers.retain(|(name, _)| name.len() <= SHORT_STRING_BYTES_MAX);
         if headers.len() < count {
-            remark = Some(
+            warning = Some(
                 "RabbitMQ accepts header names of at most 255 bytes: user properties whose names have more \
                  than 241 are left out",
             );
         }
-        remark
+        warning
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! Bound: a bridge has to ask again after each report, and what comes in between is summed up.
 
-use tidegate_model::link::alarms::AlarmPublishers;
+use tidegate_model::bridge::alarms::AlarmPublishers;
 use tidegate_model::{ClientEvent, ConnId, Message};
 
 use crate::dispatch::effects::Effect;
@@ -13,14 +13,14 @@ use crate::dispatch::effects::Effect;
 /// each has not been told of yet.
 #[derive(Debug, Default)]
 pub(crate) struct AlarmWatches {
-    watches: Vec<Watch>,
+    watches: Vec<AlarmWatch>,
 }
 
 /// One bridge connection's request to be told who publishes messages of high priority.
 #[derive(Debug)]
-struct Watch {
+struct AlarmWatch {
     conn: ConnId,
-    is_asked: bool,
+    is_requested: bool,
     /// Who has published messages of high priority since the bridge was last told.
     publishers: AlarmPublishers,
 }
@@ -38,13 +38,17 @@ impl AlarmWatches {
 
     /// Registers a bridge's request to be told of the next alarms (messages of high priority). Returns the
     /// report if some have come since the previous report.
-    pub(crate) fn ask(&mut self, conn: ConnId) -> Option<Effect> {
+    pub(crate) fn request_report(&mut self, conn: ConnId) -> Option<Effect> {
         let Some(watch) = self.watches.iter_mut().find(|watch| watch.conn == conn) else {
-            self.watches.push(Watch { conn, is_asked: true, publishers: AlarmPublishers::default() });
+            self.watches.push(AlarmWatch {
+                conn,
+                is_requested: true,
+                publishers: AlarmPublishers::default(),
+            });
             return None;
         };
-        watch.is_asked = true;
-        watch.answer()
+        watch.is_requested = true;
+        watch.take_report()
     }
 
     pub(crate) fn is_watched(&self, conn: ConnId) -> bool {
@@ -62,16 +66,16 @@ impl AlarmWatches {
         let watch = self.watches.iter_mut().find(|watch| watch.conn == conn)?;
         let bytes = message.topic_bytes().len() + message.payload().len();
         watch.publishers.add(client, message.topic(), bytes as u64);
-        watch.answer()
+        watch.take_report()
     }
 }
 
-impl Watch {
-    fn answer(&mut self) -> Option<Effect> {
-        if !self.is_asked || self.publishers.is_empty() {
+impl AlarmWatch {
+    fn take_report(&mut self) -> Option<Effect> {
+        if !self.is_requested || self.publishers.is_empty() {
             return None;
         }
-        self.is_asked = false;
+        self.is_requested = false;
         Some(Effect::Client(self.conn, ClientEvent::Alarms(std::mem::take(&mut self.publishers))))
     }
 }

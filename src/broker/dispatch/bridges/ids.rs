@@ -17,7 +17,7 @@ use crate::session::table::Sessions;
 
 /// Generates the message IDs of this run of the gateway.
 #[derive(Debug)]
-pub(crate) struct Ids {
+pub(crate) struct MessageIdGenerator {
     last: MessageId,
     /// How many retained values were given a new ID in order to be resent in a pack.
     resent: u64,
@@ -25,7 +25,7 @@ pub(crate) struct Ids {
     wanted_by: BTreeSet<Arc<str>>,
 }
 
-impl Ids {
+impl MessageIdGenerator {
     pub(crate) fn new(run: u64) -> Self {
         Self { last: MessageId { run, number: 0 }, resent: 0, wanted_by: BTreeSet::new() }
     }
@@ -36,7 +36,7 @@ impl Ids {
     }
 
     /// Sets the client IDs of the bridge sessions whose messages get an ID from now on.
-    pub(crate) fn give_for(&mut self, sessions: impl IntoIterator<Item = Arc<str>>) {
+    pub(crate) fn enable_for(&mut self, sessions: impl IntoIterator<Item = Arc<str>>) {
         self.wanted_by = sessions.into_iter().collect();
     }
 
@@ -97,20 +97,20 @@ mod tests {
     use super::*;
     use crate::pools::Pools;
     use crate::queue::table::Queues;
-    use crate::queue::{Owner, Queue};
+    use crate::queue::{Queue, QueueOwner};
 
     #[test]
     fn a_message_gets_one_id_and_only_for_a_bridge_that_wants_it() {
         let limits = BrokerConfig::default();
-        let queue = Queue::new(Owner::Session(Sessions::default().next_key()), 1, None, limits.queue);
+        let queue = Queue::new(QueueOwner::Session(Sessions::default().next_key()), 1, None, limits.queue);
         let mut session =
             Session::new("$bridge/dc".into(), Queues::default().insert(queue), None, &Pools::new(&limits));
         session.assign_to_bridge(None);
-        let mut ids = Ids::new(7);
+        let mut ids = MessageIdGenerator::new(7);
         let message = Message::new("t", b"", MessageHead::default());
         assert!(ids.for_session(&message, &session).is_none());
 
-        ids.give_for([session.client_id().clone()]);
+        ids.enable_for([session.client_id().clone()]);
         let with_id = ids.for_session(&message, &session).unwrap();
         assert_eq!(with_id.id(), Some(MessageId { run: 7, number: 1 }));
         assert!(ids.for_session(&with_id, &session).is_none());

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_model::link::ANSWERS;
-use tidegate_model::link::ledger::{BridgeLedger, Ledger};
+use tidegate_model::bridge::FLEET_RESPONSE_PREFIX;
+use tidegate_model::bridge::ledger::{BridgeLedger, Ledger};
 use tidegate_model::{DropCause, Outflow, QueueKey, SessionKey, Wall};
 
 use crate::placement::bridge_name;
 use crate::queue::table::Queues;
-use crate::queue::{Owner, Queue};
+use crate::queue::{Queue, QueueOwner};
 use crate::session::queues::SessionQueues;
 
 /// The most removed bridges whose ledgers are kept, because they show drops.
@@ -18,7 +18,7 @@ const REMOVED_MAX: usize = 16;
 
 /// The queues of each bridge, by the bridge's name, for summing their counts of what became of each message.
 #[derive(Debug, Default)]
-pub(crate) struct Ledgers(BTreeMap<Box<str>, BridgeQueues>);
+pub(crate) struct BridgeLedgers(BTreeMap<Box<str>, BridgeQueues>);
 
 #[derive(Debug, Default)]
 struct BridgeQueues {
@@ -27,7 +27,7 @@ struct BridgeQueues {
     closed: Ledger,
 }
 
-impl Ledgers {
+impl BridgeLedgers {
     /// Starts a ledger in the new queue of the session `client_id`, if that session belongs to a bridge.
     pub(crate) fn open(&mut self, client_id: &str, key: QueueKey, queue: &mut Queue) {
         let Some(bridge) = bridge_name(client_id) else { return };
@@ -67,7 +67,7 @@ impl Ledgers {
                 let Some((ledger, waiting)) = queue.ledger() else { continue };
                 sum.ledger.add(ledger);
                 sum.waiting += waiting;
-                sum.in_memory += if queue.is_lasting() { waiting - queue.messages() } else { waiting };
+                sum.in_memory += if queue.is_persistent() { waiting - queue.messages() } else { waiting };
                 sum.postponed += queue.messages_postponed();
                 sum.waiting_since = sum.waiting_since.into_iter().chain(oldest(queue)).min();
             }
@@ -79,8 +79,8 @@ impl Ledgers {
     pub(crate) fn sessions(&self, bridge: &str, queues: &Queues) -> impl Iterator<Item = SessionKey> {
         let own = self.0.get(bridge).into_iter().flat_map(|queues| &queues.open);
         own.filter_map(|key| match queues[*key].owner() {
-            Owner::Session(session) => Some(session),
-            Owner::Group(_) => None,
+            QueueOwner::Session(session) => Some(session),
+            QueueOwner::Group(_) => None,
         })
     }
 
@@ -88,7 +88,8 @@ impl Ledgers {
     pub(crate) fn filters(&self, bridge: &str, tables: SessionQueues<'_>) -> Vec<String> {
         let filters =
             self.sessions(bridge, tables.queues).flat_map(|key| tables.session(key).subscriptions().keys());
-        let filters: BTreeSet<_> = filters.filter(|filter| !filter.starts_with(ANSWERS)).collect();
+        let filters: BTreeSet<_> =
+            filters.filter(|filter| !filter.starts_with(FLEET_RESPONSE_PREFIX)).collect();
         filters.into_iter().map(ToString::to_string).collect()
     }
 }
@@ -97,20 +98,21 @@ impl Ledgers {
 mod tests {
     use tidegate_model::BrokerConfig;
     use tidegate_model::api::table::Key;
-    use tidegate_model::link::ledger::Inflow;
+    use tidegate_model::bridge::ledger::Inflow;
 
     use super::*;
 
     #[derive(Default)]
     struct Tables {
-        ledgers: Ledgers,
+        ledgers: BridgeLedgers,
         queues: Queues,
     }
 
     impl Tables {
         /// Opens the queue of a session that has `unreported` QoS 0 messages on their way.
         fn open(&mut self, client_id: &str, unreported: u64) -> QueueKey {
-            let queue = Queue::new(Owner::Session(SessionKey::at(0)), 1, None, BrokerConfig::default().queue);
+            let queue =
+                Queue::new(QueueOwner::Session(SessionKey::at(0)), 1, None, BrokerConfig::default().queue);
             let key = self.queues.insert(queue);
             self.ledgers.open(client_id, key, &mut self.queues[key]);
             for _ in 0..unreported {

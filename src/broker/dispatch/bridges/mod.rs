@@ -6,24 +6,24 @@ pub(crate) mod keep_qos0;
 pub(crate) mod ledgers;
 
 use smallvec::SmallVec;
-use tidegate_model::api::Account;
-use tidegate_model::link::is_answer;
-use tidegate_model::link::ledger::Inflow;
+use tidegate_model::api::OutflowReport;
+use tidegate_model::bridge::is_fleet_response;
+use tidegate_model::bridge::ledger::Inflow;
 use tidegate_model::{ClientEvent, DeliveryOptions, DropCause, Message, Now, Outflow, SessionKey};
 use tidegate_model::{DeliveryId, topic};
 
 use super::Dispatcher;
 use super::deliver::acks::AckOutcome;
 use super::deliver::qos0_delivery;
-use super::named::dead_letters::{DeadLetter, Reason};
+use super::named::dead_letters::{DeadLetterOutcome, DeadLetterReason};
 use crate::journal::CommitPoint;
 use crate::placement::Placements;
-use crate::retained::Deferral;
+use crate::retained::Qos0Deferral;
 use crate::router::{Route, Sink};
-use crate::session::inflight::Slot;
+use crate::session::in_flight::DeliverySlot;
 use crate::session::queues::SessionQueues;
-use ids::Ids;
-use ledgers::Ledgers;
+use ids::MessageIdGenerator;
+use ledgers::BridgeLedgers;
 
 impl Dispatcher {
     #[inline]
@@ -31,11 +31,11 @@ impl Dispatcher {
         SessionQueues { sessions: &self.sessions, groups: &self.groups, queues: &self.queues }
     }
 
-    pub(crate) fn ledgers(&self) -> &Ledgers {
+    pub(crate) fn ledgers(&self) -> &BridgeLedgers {
         &self.ledgers
     }
 
-    pub(crate) fn ids_mut(&mut self) -> &mut Ids {
+    pub(crate) fn ids_mut(&mut self) -> &mut MessageIdGenerator {
         &mut self.ids
     }
 
@@ -49,16 +49,21 @@ impl Dispatcher {
         let Self { sessions, alarm_watches, effects, .. } = self;
         alarm_watches.retain(|conn| sessions.of_conn(conn).is_some());
         if let Some(conn) = sessions[key].conn()
-            && let Some(answer) = alarm_watches.ask(conn)
+            && let Some(report) = alarm_watches.request_report(conn)
         {
-            effects.push(answer);
+            effects.push(report);
         }
     }
 
     /// Reports the publisher of an accepted message to each watching bridge that forwards it with high
     /// priority.
     #[inline(never)]
-    pub(super) fn note_alarm(&mut self, message: &Message, publisher: Option<SessionKey>, routes: &[Route]) {
+    pub(super) fn report_alarms(
+        &mut self,
+        message: &Message,
+        publisher: Option<SessionKey>,
+        routes: &[Route],
+    ) {
         for route in routes {
             match route.sink {
                 Sink::Session(key) => self.report_alarm(key, route, message, publisher),
@@ -89,8 +94,8 @@ impl Dispatcher {
             && self.grant_for(key, route, message, publisher).is_some()
         {
             let client = publisher.map(|publisher| &**self.sessions[publisher].client_id());
-            if let Some(answer) = self.alarm_watches.published(conn, client, message) {
-                self.effects.push(answer);
+            if let Some(report) = self.alarm_watches.published(conn, client, message) {
+                self.effects.push(report);
             }
         }
     }
@@ -107,7 +112,7 @@ impl Dispatcher {
     ) -> bool {
         let session = &self.sessions[key];
         let queue = &mut self.queues[session.queue()];
-        if is_answer(message) || queue.ledger().is_none() {
+        if is_fleet_response(message) || queue.ledger().is_none() {
             return false;
         }
         queue.unqueued_entered(inflow);
@@ -123,11 +128,11 @@ impl Dispatcher {
         );
         match self.retained.defer_qos0(session, message, options.retain, &self.journal) {
             None => return false,
-            Some(Deferral::Dropped) => {
+            Some(Qos0Deferral::Dropped) => {
                 self.stats.dropped_congested += 1;
                 queue.unqueued_left_with(Outflow::Dropped(DropCause::Qos0Congested), 1, message);
             }
-            Some(Deferral::Until(at)) => {
+            Some(Qos0Deferral::Until(at)) => {
                 self.stats.delivered[0] += 1;
                 self.stats.delivered_bytes += u64::from(message.size());
                 let delivery = qos0_delivery(message, options.clone());
@@ -141,8 +146,8 @@ impl Dispatcher {
     /// Enters into a bridge's ledger what became of messages that the central broker did not acknowledge, and
     /// settles their delivery if they have one.
     #[inline(never)]
-    pub(crate) fn account(&mut self, key: SessionKey, account: &Account, now: Now) -> AckOutcome {
-        let Account { delivery, outflow, messages, last } = account;
+    pub(crate) fn account(&mut self, key: SessionKey, account: &OutflowReport, now: Now) -> AckOutcome {
+        let OutflowReport { delivery, outflow, messages, last } = account;
         if *outflow == Outflow::Expired {
             self.stats.expired_in_bridge += u64::from(*messages);
         }
@@ -151,12 +156,13 @@ impl Dispatcher {
             queue.unqueued_left_with(*outflow, (*messages).into(), last);
             return AckOutcome::Other;
         };
-        queue.note_topic(*outflow, last);
+        queue.record_dropped_topic(*outflow, last);
         // Make a dead letter of a job that has expired at the bridge, if its named queue keeps expired jobs.
         if *outflow == Outflow::Expired
-            && let Some(Slot { queue, redelivery_copy: Some(redelivery_copy), .. }) =
+            && let Some(DeliverySlot { queue, redelivery_copy: Some(redelivery_copy), .. }) =
                 self.job_in_flight(key, *id)
-            && self.enqueue_dead(queue, &redelivery_copy, Reason::Expired, now) == DeadLetter::Enqueued
+            && self.enqueue_dead_letter(queue, &redelivery_copy, DeadLetterReason::Expired, now)
+                == DeadLetterOutcome::Enqueued
         {
             return self.settle(key, *id, Outflow::DeadLetter, now);
         }
@@ -164,8 +170,8 @@ impl Dispatcher {
     }
 
     /// The session's delivery `id`, if it comes from a named queue.
-    pub(crate) fn job_in_flight(&self, key: SessionKey, id: DeliveryId) -> Option<Slot> {
-        let slot = self.sessions[key].inflight().get(id);
+    pub(crate) fn job_in_flight(&self, key: SessionKey, id: DeliveryId) -> Option<DeliverySlot> {
+        let slot = self.sessions[key].in_flight().get(id);
         slot.filter(|slot| self.groups.named_queue_of(slot, &self.queues).is_some()).cloned()
     }
 }

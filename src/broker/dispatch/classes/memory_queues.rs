@@ -10,22 +10,22 @@ use tidegate_model::{
     SubscribeOptions,
 };
 
-use super::Treatment;
+use super::TopicStorage;
 use crate::dispatch::Dispatcher;
-use crate::queue::cache::{Entry, added_memory};
+use crate::queue::cache::{QueueEntry, added_memory};
 use crate::queue::group::{Group, Member};
-use crate::queue::{Discard, Owner, Queue};
+use crate::queue::{DiscardCause, Queue, QueueOwner};
 use crate::router::{Route, Sink};
-use crate::session::Outgoing;
-use crate::session::inflight::RedeliveryCopy;
+use crate::session::OutgoingMessage;
+use crate::session::in_flight::RedeliveryCopy;
 
 /// The name of a client's memory queue in the status is this prefix, followed by the client ID.
 const MEMORY_PREFIX: &str = "$memory/";
 
 impl Dispatcher {
     /// Whether this topic's messages are stored on disk, and up to which fill level.
-    pub(crate) fn treatment_of(&mut self, topic: &str) -> Treatment {
-        self.classes.treatment_of(topic, &mut self.router)
+    pub(crate) fn storage_of(&mut self, topic: &str) -> TopicStorage {
+        self.classes.storage_of(topic, &mut self.router)
     }
 
     /// The durability that the topic rules give to this topic.
@@ -62,7 +62,7 @@ impl Dispatcher {
         // Put the queue into a group with the session as its only member: a session owns only one queue.
         let key = self.groups.next_key();
         let serial = self.queues.new_serial();
-        let queue = self.queues.insert(Queue::new(Owner::Group(key), serial, None, limits));
+        let queue = self.queues.insert(Queue::new(QueueOwner::Group(key), serial, None, limits));
         self.ledgers.open(self.sessions[session].client_id(), queue, &mut self.queues[queue]);
         let key = self.groups.insert_unlisted(Group::new(&name, "", queue));
         let all = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
@@ -99,7 +99,7 @@ impl Dispatcher {
         let group = &self.groups[key];
         let Some(session) = group.members().first().map(|member| member.session) else { return };
         let queue = group.queue();
-        if self.delays.holds_back(queue) && !self.redeliver_due(session, queue, now) {
+        if self.delays.is_blocked(queue) && !self.redeliver_due(session, queue, now) {
             return;
         }
 
@@ -124,12 +124,12 @@ impl Dispatcher {
             // ones on its topic now join another queue of the bridge.
             if !self.sessions[session].may_receive(&front.message) {
                 self.stats.dropped_denied += 1;
-                self.queues[queue].discard(&mut self.budget, Discard::Denied, |_| true);
+                self.queues[queue].discard(&mut self.budget, DiscardCause::Denied, |_| true);
                 continue;
             }
             self.hand_out_in_memory(session, queue);
         }
-        self.note_consumer_progress(queue, now);
+        self.on_consumer_progress(queue, now);
     }
 
     /// Delivers the first message of a queue for `memory` topics. The session keeps a copy until the message
@@ -142,7 +142,7 @@ impl Dispatcher {
             "I3: messages stored under earlier topic rules leave first"
         );
         let handed_to = self.queues[key].handed_to();
-        let Some(Entry { seq, message, options }) = self.queues[key].hand_out_matched(&mut self.budget)
+        let Some(QueueEntry { seq, message, options }) = self.queues[key].hand_out_matched(&mut self.budget)
         else {
             return;
         };
@@ -157,7 +157,10 @@ impl Dispatcher {
         self.budget.add_unsettled(redelivery_copy.memory());
         let redelivery_copy = Some(Box::new(redelivery_copy));
         let after = self.queues[key].joined(seq);
-        self.send(session, Outgoing { queue, seq, message: &message, options, redelivery_copy, after });
+        self.send(
+            session,
+            OutgoingMessage { queue, seq, message: &message, options, redelivery_copy, after },
+        );
     }
 
     /// Frees memory by dropping the oldest quarter of the largest unstored queue, but only if that queue is

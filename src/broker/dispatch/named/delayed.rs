@@ -1,16 +1,16 @@
-//! The ways out of [`Delays`](super::delays::Delays): back into a named queue, to a durable
+//! The ways out of [`RedeliveryDelays`](super::delays::RedeliveryDelays): back into a named queue, to a durable
 //! subscription, or out of the queue for a limit or an operator.
 
 use tidegate_model::status::UndeliveredCause;
 use tidegate_model::{Mono, Now, QueueKey, Seq, SessionKey};
 
-use crate::dispatch::classes::is_memory;
+use crate::dispatch::classes::is_memory_group;
 use crate::dispatch::{Dispatcher, Timer};
 use crate::journal::CommitPoint;
-use crate::queue::cache::Entry;
-use crate::queue::{Discard, Owner};
-use crate::session::Outgoing;
-use crate::session::inflight::RedeliveryCopy;
+use crate::queue::cache::QueueEntry;
+use crate::queue::{DiscardCause, QueueOwner};
+use crate::session::OutgoingMessage;
+use crate::session::in_flight::RedeliveryCopy;
 
 impl Dispatcher {
     /// The number of the queue's messages in flight to consumers or in prepared transactions.
@@ -19,7 +19,7 @@ impl Dispatcher {
     }
 
     /// The queue's first message in memory from `seq` on that waits or is delayed.
-    pub(crate) fn next_queued(&self, key: QueueKey, seq: Seq) -> Option<Entry> {
+    pub(crate) fn next_queued(&self, key: QueueKey, seq: Seq) -> Option<QueueEntry> {
         match self.delayed_in_turn(key, seq) {
             Some((seq, redelivery_copy)) => Some(redelivery_copy.clone().into_entry(seq)),
             None => self.queues[key].next_waiting(seq).cloned(),
@@ -72,12 +72,12 @@ impl Dispatcher {
     pub(crate) fn resume_queue(&mut self, key: QueueKey, now: Now) {
         let Some(queue) = self.queues.get(key) else { return };
         match queue.owner() {
-            Owner::Session(session) => {
+            QueueOwner::Session(session) => {
                 self.reread_if_due(session, now);
                 self.pump_session(session, now);
             }
-            Owner::Group(group) if is_memory(&self.groups[group]) => self.pump_memory(group, now),
-            Owner::Group(group) => {
+            QueueOwner::Group(group) if is_memory_group(&self.groups[group]) => self.pump_memory(group, now),
+            QueueOwner::Group(group) => {
                 self.pump_group(group, now);
                 self.idle_group(group, now);
             }
@@ -101,12 +101,12 @@ impl Dispatcher {
                 now.wall,
             ) {
                 self.stats.dropped_expired += 1;
-                self.note_undelivered(key, UndeliveredCause::Expired, 1);
-                self.discard_delayed(key, seq, Discard::Expired);
+                self.record_undelivered(key, UndeliveredCause::Expired, 1);
+                self.discard_delayed(key, seq, DiscardCause::Expired);
             } else if !self.sessions[session].may_receive(&redelivery_copy.message) {
                 self.stats.dropped_denied += 1;
-                self.note_undelivered(key, UndeliveredCause::Denied, 1);
-                self.discard_delayed(key, seq, Discard::Denied);
+                self.record_undelivered(key, UndeliveredCause::Denied, 1);
+                self.discard_delayed(key, seq, DiscardCause::Denied);
             } else if self.sessions[session]
                 .takes(redelivery_copy.message.size(), self.limits.inflight_bytes_max)
             {
@@ -126,7 +126,7 @@ impl Dispatcher {
         let options = redelivery_copy.options.clone();
         self.send(
             session,
-            Outgoing {
+            OutgoingMessage {
                 queue,
                 seq,
                 message,
@@ -138,12 +138,12 @@ impl Dispatcher {
     }
 
     /// Removes the message `seq` from its queue and from the store. Returns `false` if it is not delayed.
-    pub(crate) fn discard_delayed(&mut self, key: QueueKey, seq: Seq, cause: Discard) -> bool {
+    pub(crate) fn discard_delayed(&mut self, key: QueueKey, seq: Seq, cause: DiscardCause) -> bool {
         // Resume a queue that this message has blocked by a timer, not at once: the caller can be in the middle
         // of a publish.
-        let was_held_back = self.delays.holds_back(key);
+        let was_blocked = self.delays.is_blocked(key);
         let Some(redelivery_copy) = self.take_delayed(key, seq) else { return false };
-        if was_held_back {
+        if was_blocked {
             self.timers.set(Mono(0), Timer::Resume(key));
         }
 
@@ -160,7 +160,7 @@ impl Dispatcher {
         let own = self.sessions[session].queue();
         self.rereads.forget(own, &mut self.timers);
         // Clear the out-of-turn marks of the messages in flight, which a reread may have set.
-        for slot in self.sessions[session].inflight().iter().filter(|slot| slot.queue.key == own) {
+        for slot in self.sessions[session].in_flight().iter().filter(|slot| slot.queue.key == own) {
             self.queues[own].returned_out_of_turn(slot.seq);
         }
 
@@ -180,7 +180,7 @@ impl Dispatcher {
         while self.take_oldest_delayed(key).is_some() {}
     }
 
-    fn take_oldest_delayed(&mut self, key: QueueKey) -> Option<Entry> {
+    fn take_oldest_delayed(&mut self, key: QueueKey) -> Option<QueueEntry> {
         let (seq, _) = self.delays.next(key, 0)?;
         self.take_delayed(key, seq).map(|redelivery_copy| redelivery_copy.into_entry(seq))
     }

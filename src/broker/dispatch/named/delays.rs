@@ -14,7 +14,7 @@
 //! nothing, or one large bad job would hold up all others. All of it counts in the [`MemoryBudget`].
 //!
 //! With large jobs or prefetches, the excess of a few queues could take all memory and stop the healthy ones.
-//! So a job for which there is [no room](Delays::has_room) is delayed *in place*: it waits in its named queue,
+//! So a job for which there is [no room](RedeliveryDelays::has_room) is delayed *in place*: it waits in its named queue,
 //! from where it can be evicted, and the queue pauses for the whole delay. A `purge` or `move` in that queue
 //! ends such a delay, and a bridge does not wait for it.
 
@@ -25,12 +25,12 @@ use tidegate_model::{Mono, QueueDef, QueueKey, Seq};
 
 use crate::dispatch::timers::{Timer, Timers};
 use crate::queue::cache::MemoryBudget;
-use crate::session::inflight::RedeliveryCopy;
+use crate::session::in_flight::RedeliveryCopy;
 
 /// A delay doubles up to this time.
 const DOUBLED_MAX: Duration = Duration::from_secs(60);
 /// The shares add up to the memory for queues divided by this number.
-const MEMORY_PART: usize = 4;
+const MEMORY_DIVISOR: usize = 4;
 /// The memory of a message's entry and timer, in trees whose nodes may be half empty.
 const ENTRY_BYTES: usize = 256;
 
@@ -46,14 +46,14 @@ pub(crate) fn delay_after(failures: u32, def: &QueueDef) -> Option<Duration> {
 
 /// The delayed messages of all queues.
 #[derive(Debug, Default)]
-pub(crate) struct Delays {
+pub(crate) struct RedeliveryDelays {
     /// Only the queues that have any.
-    by_queue: BTreeMap<QueueKey, Delayed>,
+    by_queue: BTreeMap<QueueKey, QueueDelays>,
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
-struct Delayed {
+struct QueueDelays {
     /// The messages whose delay lasts, each with its end.
     waiting: BTreeMap<Seq, (Mono, Box<RedeliveryCopy>)>,
     due: BTreeMap<Seq, Box<RedeliveryCopy>>,
@@ -70,7 +70,7 @@ struct InPlace {
     until: Mono,
 }
 
-impl Delays {
+impl RedeliveryDelays {
     /// Delays the message `seq` of the queue `key`. [`Timer::DelayEnd`] comes at the time `until`.
     pub(crate) fn insert(
         &mut self,
@@ -101,7 +101,7 @@ impl Delays {
         redelivery_copy: &RedeliveryCopy,
         budget: &MemoryBudget,
     ) -> bool {
-        let quarter = budget.bytes_max() / MEMORY_PART;
+        let quarter = budget.bytes_max() / MEMORY_DIVISOR;
         let own = self.by_queue.get(&key);
         let share = quarter / (self.by_queue.len() + usize::from(own.is_none()));
         let is_within_share = own.map_or(0, |own| own.bytes) + memory(redelivery_copy) <= share;
@@ -171,7 +171,7 @@ impl Delays {
 
     /// Whether the queue's other messages have to wait: it pauses, or a message is due before them.
     #[inline]
-    pub(crate) fn holds_back(&self, key: QueueKey) -> bool {
+    pub(crate) fn is_blocked(&self, key: QueueKey) -> bool {
         !self.by_queue.is_empty() && self.is_paused_or_due(key)
     }
 
@@ -181,7 +181,7 @@ impl Delays {
     }
 
     pub(crate) fn is_paused(&self, key: QueueKey) -> bool {
-        self.by_queue.get(&key).is_some_and(Delayed::is_paused)
+        self.by_queue.get(&key).is_some_and(QueueDelays::is_paused)
     }
 
     /// The number of the queue's messages that are here, with the due ones.
@@ -222,7 +222,7 @@ impl Delays {
 
     /// The memory of all delayed messages, as far as it is within the sum of the shares.
     pub(super) fn bytes_within_shares(&self, budget: &MemoryBudget) -> usize {
-        self.bytes.min(budget.bytes_max() / MEMORY_PART)
+        self.bytes.min(budget.bytes_max() / MEMORY_DIVISOR)
     }
 
     /// A queue is compared with its share only when its own messages change. It grows only then, and no
@@ -230,7 +230,7 @@ impl Delays {
     fn review_pause(&mut self, key: QueueKey, budget: &MemoryBudget) {
         let queues = self.by_queue.len();
         if let Some(delayed) = self.by_queue.get_mut(&key) {
-            let share = budget.bytes_max() / MEMORY_PART / queues;
+            let share = budget.bytes_max() / MEMORY_DIVISOR / queues;
             delayed.is_over_share = delayed.waiting.len() > 1 && delayed.bytes > share;
         }
     }
@@ -267,7 +267,7 @@ impl Delays {
     }
 }
 
-impl Delayed {
+impl QueueDelays {
     fn is_paused(&self) -> bool {
         self.is_over_share || self.in_place.is_some()
     }

@@ -24,7 +24,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The queues that have had postponed messages on their subscription's present connection.
 #[derive(Debug, Default)]
-pub(crate) struct Rereads {
+pub(crate) struct RereadSchedule {
     by_queue: BTreeMap<QueueKey, History>,
 }
 
@@ -45,9 +45,9 @@ struct Plan {
     check_at: Mono,
 }
 
-impl Rereads {
+impl RereadSchedule {
     /// Plans a reread for a message that was just postponed, if `def` has a delay.
-    pub(super) fn note_postponed(&mut self, key: QueueKey, def: &QueueDef, now: Mono, timers: &mut Timers) {
+    pub(super) fn on_postponed(&mut self, key: QueueKey, def: &QueueDef, now: Mono, timers: &mut Timers) {
         if def.redelivery_delay_millis == 0 {
             return;
         }

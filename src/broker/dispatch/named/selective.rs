@@ -6,9 +6,9 @@ use tidegate_model::{ClientEvent, Delivery, DeliveryOptions, GroupKey, Now, Page
 use crate::dispatch::Dispatcher;
 use crate::dispatch::deliver::qos0_delivery;
 use crate::journal::CommitPoint;
-use crate::queue::cache::Entry;
-use crate::queue::group::Conditions;
-use crate::queue::group::scan::Step;
+use crate::queue::cache::QueueEntry;
+use crate::queue::group::DeliveryConditions;
+use crate::queue::group::scan::ScanAction;
 
 impl Dispatcher {
     /// Delivers a named queue's messages in memory to its scanners: browsers, which only read, and consumers
@@ -19,8 +19,9 @@ impl Dispatcher {
         let scanners = self.groups[key].scanners();
         for &at in &scanners {
             loop {
-                let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
-                    .with_pause(self.delays.holds_back(queue));
+                let conditions =
+                    DeliveryConditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
+                        .with_pause(self.delays.is_blocked(queue));
                 let found = self.groups[key].scan_cache(at, &self.queues[queue], conditions, now.wall);
                 let Some(entry) = found else { break };
                 if !self.groups[key].members()[at].browses() {
@@ -42,8 +43,8 @@ impl Dispatcher {
     /// Requests messages from the store for the queue's browsers and consumers with a selector, if they have
     /// seen all that are in memory.
     pub(crate) fn request_scan_page(&mut self, queue: QueueKey) {
-        let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
-            .with_pause(self.delays.holds_back(queue));
+        let conditions = DeliveryConditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
+            .with_pause(self.delays.is_blocked(queue));
         if let Some(key) = self.queues[queue].owner().group()
             && let Some(page) = self.groups[key].page_to_scan(&self.queues[queue], conditions)
         {
@@ -58,7 +59,7 @@ impl Dispatcher {
         let from = page.from;
         let next = page.next;
         let is_whole = !self.queues[queue].is_filtered();
-        let Some(mut entries) = self.queues[queue].end_probe(page, &mut self.budget) else { return };
+        let Some(mut entries) = self.queues[queue].end_scan_request(page, &mut self.budget) else { return };
         self.loads.end();
         if is_whole {
             self.drop_scanned_dead_letters(queue, from, next, &mut entries);
@@ -68,19 +69,23 @@ impl Dispatcher {
             // Track whether a consumer has taken the message, so that the other readers skip it. Browsers take none.
             let mut is_taken = false;
             readers.retain(|&at| {
-                let conditions = Conditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
-                    .with_pause(self.delays.holds_back(queue));
+                let conditions =
+                    DeliveryConditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
+                        .with_pause(self.delays.is_blocked(queue));
                 let group = &mut self.groups[key];
-                let step =
-                    if is_taken { Step::Skip } else { group.scan_stored(at, &entry, conditions, now.wall) };
-                if step == Step::Deliver {
+                let step = if is_taken {
+                    ScanAction::Skip
+                } else {
+                    group.scan_stored(at, &entry, conditions, now.wall)
+                };
+                if step == ScanAction::Deliver {
                     is_taken = !group.members()[at].browses();
                     if is_taken {
-                        self.queues[queue].hold_out_of_turn(entry.seq);
+                        self.queues[queue].take_out_of_turn(entry.seq);
                     }
                     self.send_to_scanner(key, at, &entry);
                 }
-                step != Step::Stop
+                step != ScanAction::Stop
             });
         }
         self.groups[key].end_page(readers, next);
@@ -88,7 +93,7 @@ impl Dispatcher {
 
     /// Delivers a message to the group's member `at`. A browser gets a copy; for a consumer with a selector,
     /// the caller has taken the message from the queue.
-    fn send_to_scanner(&mut self, key: GroupKey, at: usize, entry: &Entry) {
+    fn send_to_scanner(&mut self, key: GroupKey, at: usize, entry: &QueueEntry) {
         let group = &self.groups[key];
         let member = &group.members()[at];
         if !member.browses() {

@@ -10,8 +10,8 @@
 use tidegate_model::{GroupKey, Now, SessionKey};
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::classes::is_memory;
-use crate::queue::Load;
+use crate::dispatch::classes::is_memory_group;
+use crate::queue::PageLoadState;
 
 /// A consumer has enough to do if this many of its groups have a message that waits for room in flight. Fewer
 /// may all wait for long jobs, while the smaller messages of other groups would fit.
@@ -22,7 +22,7 @@ impl Dispatcher {
     /// `has_older_first`, and while it has resends.
     #[inline]
     pub(in crate::dispatch) fn pump_in_turn(&mut self, key: SessionKey, has_older_first: bool, now: Now) {
-        let in_flight = self.sessions[key].inflight().count();
+        let in_flight = self.sessions[key].in_flight().count();
         if self.sessions[key].has_groups_first() && !has_older_first {
             self.pump_groups(key, now);
             self.pump_own(key, now);
@@ -32,7 +32,7 @@ impl Dispatcher {
         }
         // Alternate the sources only after a delivery: with QoS 2 every second call finds no room, so one would
         // starve.
-        if self.sessions[key].inflight().count() > in_flight {
+        if self.sessions[key].in_flight().count() > in_flight {
             self.sessions[key].alternate_sources();
         }
     }
@@ -82,16 +82,16 @@ impl Dispatcher {
     }
 
     fn take_turn(&mut self, key: SessionKey, group: GroupKey, now: Now) {
-        let in_flight = self.sessions[key].inflight().count();
+        let in_flight = self.sessions[key].in_flight().count();
         self.pump_any_group(group, now);
-        if self.sessions[key].inflight().count() > in_flight {
+        if self.sessions[key].in_flight().count() > in_flight {
             self.sessions[key].end_turn(group);
         }
     }
 
     #[inline]
     fn pump_any_group(&mut self, group: GroupKey, now: Now) {
-        if is_memory(&self.groups[group]) {
+        if is_memory_group(&self.groups[group]) {
             self.pump_memory(group, now);
         } else {
             self.pump_group(group, now);
@@ -101,6 +101,6 @@ impl Dispatcher {
     /// Whether the group has a backlog on disk, of which a page is in memory or on its way there.
     fn is_being_read(&self, group: GroupKey) -> bool {
         let queue = &self.queues[self.groups[group].queue()];
-        queue.is_spilled() && (queue.cache_len() > 0 || matches!(queue.load(), Load::Asked { .. }))
+        queue.is_spilled() && (queue.cache_len() > 0 || matches!(queue.load(), PageLoadState::Asked { .. }))
     }
 }

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use tidegate_model::{Mono, QueueKey};
 
-use crate::demand::{Claim, NoSpace};
+use crate::demand::{DiskClaim, ShortageCause};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::publish::plan::verdict_on_full_disk;
-use crate::dispatch::publish::rejection::{FullQueue, Obstacle, Rejection};
-use crate::dispatch::queues::owners::Owners;
-use crate::dispatch::space::Displacing;
+use crate::dispatch::publish::rejection::{FullQueue, NoRoomCause, PublishRejection};
+use crate::dispatch::queues::owners::QueueOwnerView;
+use crate::dispatch::space::DisplacementTiming;
 use crate::queue::Queue;
 use crate::queue::overflow::OverflowOutcome;
 use crate::queue::table::Queues;
@@ -32,14 +32,14 @@ const REJECTING_TIME: Duration = Duration::from_secs(600);
 
 /// The latest blockage of each queue that has had one.
 #[derive(Debug, Default)]
-pub(crate) struct Blockages {
+pub(crate) struct QueueBlockages {
     by_queue: BTreeMap<QueueKey, Blockage>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Blockage {
     /// What the last rejected message has asked for.
-    claim: Claim,
+    claim: DiskClaim,
     /// The queue's [`taken`] messages. Another count ends the blockage.
     taken: u64,
     since: Mono,
@@ -47,9 +47,9 @@ struct Blockage {
     until: Mono,
 }
 
-impl Blockages {
+impl QueueBlockages {
     /// Records that the queue has rejected a message, whose publisher now waits for up to `wait`.
-    fn note(&mut self, key: QueueKey, queue: &Queue, claim: Claim, wait: Duration, now: Mono) {
+    fn record(&mut self, key: QueueKey, queue: &Queue, claim: DiskClaim, wait: Duration, now: Mono) {
         let mut blockage = Blockage { claim, taken: taken(queue), since: now, until: now + wait };
         if let Some(earlier) = self.by_queue.get(&key)
             && earlier.taken == blockage.taken
@@ -66,12 +66,12 @@ impl Blockages {
     }
 
     /// The queues whose blockage has outlasted its grace, each with the claim that it has rejected last.
-    fn lasting(
+    fn beyond_grace(
         &self,
         queues: &Queues,
-        owners: Owners<'_>,
+        owners: QueueOwnerView<'_>,
         now: Mono,
-    ) -> impl Iterator<Item = (QueueKey, Claim)> {
+    ) -> impl Iterator<Item = (QueueKey, DiskClaim)> {
         self.by_queue.iter().filter_map(move |(key, blockage)| {
             let queue = &queues[*key];
             let is_offline = owners.is_subscriber(queue) && !owners.is_connected(queue);
@@ -95,30 +95,30 @@ impl Blockages {
 /// they also leave a queue that everybody has forgotten.
 fn taken(queue: &Queue) -> u64 {
     let counters = queue.counters();
-    counters.delivered + counters.refused + counters.moved + counters.purged
+    counters.delivered + counters.rejected + counters.moved + counters.purged
 }
 
 impl Dispatcher {
     /// Records the rejection for each queue that has caused it. A publisher that `waits` is not heard again until
     /// there is room, or its time is up.
     #[cold]
-    pub(crate) fn note_no_room(&mut self, rejection: &Rejection, waits: bool, now: Mono) {
-        let Rejection::Queues(full) = rejection else { return };
+    pub(crate) fn record_no_room(&mut self, rejection: &PublishRejection, waits: bool, now: Mono) {
+        let PublishRejection::Queues(full) = rejection else { return };
         let wait_max = Duration::from_millis(self.limits.publisher_wait_millis_max.into());
         let wait = if waits { wait_max } else { Duration::ZERO };
 
         for &FullQueue { key, claim, obstacle } in full {
             // Record no blockage for a message that exceeds the limit by itself: no consumer could make room for it.
-            if obstacle != Obstacle::Oversize {
-                self.blockages.note(key, &self.queues[key], claim, wait, now);
+            if obstacle != NoRoomCause::Oversize {
+                self.blockages.record(key, &self.queues[key], claim, wait, now);
             }
         }
     }
 
     /// The queues that have rejected messages for a while, and would reject the last one again.
     pub(crate) fn blocked_queues(&self, now: Mono) -> impl Iterator<Item = &Queue> {
-        let lasting = self.blockages.lasting(&self.queues, self.owners(), now);
-        lasting.filter(|(key, claim)| self.has_no_room(*key, *claim)).map(|(key, _)| &self.queues[key])
+        let overdue = self.blockages.beyond_grace(&self.queues, self.owners(), now);
+        overdue.filter(|(key, claim)| self.has_no_room(*key, *claim)).map(|(key, _)| &self.queues[key])
     }
 
     /// Whether the queue has lately rejected a message for lack of disk space, and would reject it again.
@@ -136,17 +136,17 @@ impl Dispatcher {
         self.blockages.check(&self.queues);
     }
 
-    fn has_no_room(&self, key: QueueKey, claim: Claim) -> bool {
+    fn has_no_room(&self, key: QueueKey, claim: DiskClaim) -> bool {
         let queue = &self.queues[key];
         if queue.verdict(claim.size) == OverflowOutcome::Reject {
             return true;
         }
         match self.disk_shortage(key, claim) {
             None => false,
-            Some(shortage) if shortage.cause == NoSpace::Stalled => true,
+            Some(shortage) if shortage.cause == ShortageCause::Stalled => true,
             // Count the queue as having room if older messages are being dropped: the next checkpoint frees their
             // space.
-            Some(shortage) if shortage.displacing == Displacing::Soon => false,
+            Some(shortage) if shortage.displacing == DisplacementTiming::Soon => false,
             Some(shortage) => verdict_on_full_disk(queue, shortage) == OverflowOutcome::Reject,
         }
     }

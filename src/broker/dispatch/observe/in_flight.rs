@@ -7,15 +7,15 @@ use crate::session::Session;
 
 impl Broker {
     /// The clients with messages of the named queue or shared subscription `name` in flight, each with their number.
-    pub fn holders_of(&self, name: &str) -> impl Iterator<Item = (&str, u64)> {
+    pub fn in_flight_by_client(&self, name: &str) -> impl Iterator<Item = (&str, u64)> {
         let dispatcher = &self.dispatcher;
         let group = dispatcher.groups.by_name().get(name);
         let queue = group.map(|group| dispatcher.queues.reference(dispatcher.groups[*group].queue()));
 
         let clients = dispatcher.sessions.iter().filter(|(_, session)| session.kind().is_client());
         clients.filter_map(move |(_, session)| {
-            let held = session.inflight().iter().filter(|slot| Some(slot.queue) == queue).count();
-            (held > 0).then(|| (&**session.client_id(), held as u64))
+            let in_flight = session.in_flight().iter().filter(|slot| Some(slot.queue) == queue).count();
+            (in_flight > 0).then(|| (&**session.client_id(), in_flight as u64))
         })
     }
 
@@ -28,8 +28,8 @@ impl Broker {
     fn full_window<'a>(&self, session: &'a Session) -> Option<FullWindow<'a>> {
         let dispatcher = &self.dispatcher;
         let conn = session.conn()?;
-        let inflight = session.inflight();
-        if inflight.count() == 0 {
+        let in_flight = session.in_flight();
+        if in_flight.count() == 0 {
             return None;
         }
 
@@ -38,13 +38,13 @@ impl Broker {
         if session.has_room_in_window(next_size, dispatcher.limits.inflight_bytes_max) {
             return None;
         }
-        if inflight.iter().all(|slot| dispatcher.groups.named_queue_of(slot, &dispatcher.queues).is_some()) {
+        if in_flight.iter().all(|slot| dispatcher.groups.named_queue_of(slot, &dispatcher.queues).is_some()) {
             return None;
         }
 
         let parts =
-            inflight.iter().map(|slot| slot.seq << 20 | u64::from(slot.id.get()) << 4 | slot.stage as u64);
+            in_flight.iter().map(|slot| slot.seq << 20 | u64::from(slot.id.get()) << 4 | slot.stage as u64);
         let checksum = parts.fold(0, u64::wrapping_add);
-        Some(FullWindow { conn, client_id: session.client_id(), in_flight: inflight.count(), checksum })
+        Some(FullWindow { conn, client_id: session.client_id(), in_flight: in_flight.count(), checksum })
     }
 }

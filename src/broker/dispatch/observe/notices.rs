@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use tidegate_model::ConnId;
-use tidegate_model::refusals::{Cause, Lack};
+use tidegate_model::rejections::{RejectionCause, RoomShortage};
 
-use super::Observer;
+use super::TrafficObserver;
 
 /// The most rejected requests that are remembered until the event loop collects them. Further ones go
 /// unreported.
@@ -16,29 +16,29 @@ const NOTICES_MAX: usize = 32;
 
 /// The cause of a rejection, and particulars for the operator, such as the topic or the limit.
 #[derive(Clone, Debug)]
-pub(crate) struct Why {
-    pub(crate) cause: Cause,
+pub(crate) struct RejectionReason {
+    pub(crate) cause: RejectionCause,
     pub(crate) detail: String,
-    pub(crate) lack: Option<Lack>,
+    pub(crate) lack: Option<RoomShortage>,
     pub(crate) topic: Option<Box<str>>,
 }
 
-impl Why {
+impl RejectionReason {
     /// The ACL has denied `topic`. `reason` follows it in the sentence.
-    pub(crate) fn denied(cause: Cause, topic: &str, reason: &str) -> Self {
+    pub(crate) fn denied(cause: RejectionCause, topic: &str, reason: &str) -> Self {
         Self { cause, detail: format!("{topic}{reason}"), lack: None, topic: Some(topic.into()) }
     }
 }
 
-impl From<(Cause, String)> for Why {
-    fn from((cause, detail): (Cause, String)) -> Self {
+impl From<(RejectionCause, String)> for RejectionReason {
+    fn from((cause, detail): (RejectionCause, String)) -> Self {
         Self { cause, detail, lack: None, topic: None }
     }
 }
 
 /// A request of a client that the broker has rejected.
 #[derive(Clone, Debug)]
-pub struct Notice {
+pub struct RejectionNotice {
     /// The connection on which the request came.
     pub conn: ConnId,
     /// The client ID of the rejected client.
@@ -46,20 +46,20 @@ pub struct Notice {
     /// The user name with which the client has logged in, if any.
     pub user: Option<Arc<str>>,
     /// Why the request was rejected.
-    pub cause: Cause,
+    pub cause: RejectionCause,
     /// The particulars, such as a topic or a limit, worded to fit into the sentence of `cause`.
     pub detail: String,
     /// What had no room for the request, if that is the cause.
-    pub lack: Option<Lack>,
+    pub lack: Option<RoomShortage>,
     /// The topic or filter that the ACL has denied, if that is the cause.
     pub topic: Option<Box<str>>,
     /// How many times in a row the same request was rejected.
     pub count: u64,
     /// The subject of the request, such as its topic, by which a repetition is recognized.
-    about: Box<str>,
+    subject: Box<str>,
 }
 
-impl Observer {
+impl TrafficObserver {
     /// Whether a request was rejected since the last [`take_notices`](Self::take_notices).
     #[inline]
     pub fn has_notices(&self) -> bool {
@@ -67,31 +67,31 @@ impl Observer {
     }
 
     /// Takes the rejections since the last call.
-    pub fn take_notices(&mut self) -> Vec<Notice> {
+    pub fn take_notices(&mut self) -> Vec<RejectionNotice> {
         std::mem::take(&mut self.notices)
     }
 
-    /// Whether the caller should explain a rejection and [record](Self::refused) it. `false` if the list is full,
+    /// Whether the caller should explain a rejection and [record](Self::record_rejection) it. `false` if the list is full,
     /// or if the rejection repeats the previous one, whose count then grows.
-    pub(crate) fn is_new_refusal(&mut self, conn: ConnId, about: &str) -> bool {
-        let repeated = self.notices.last_mut().filter(|last| last.conn == conn && *last.about == *about);
+    pub(crate) fn is_new_rejection(&mut self, conn: ConnId, subject: &str) -> bool {
+        let repeated = self.notices.last_mut().filter(|last| last.conn == conn && *last.subject == *subject);
         let Some(last) = repeated else { return self.notices.len() < NOTICES_MAX };
         last.count += 1;
         false
     }
 
-    /// Records that a request of the client on `conn` was rejected. `about` is what it concerned, such as a topic.
-    pub(crate) fn refused(
+    /// Records that a request of the client on `conn` was rejected. `subject` is what it concerned, such as a topic.
+    pub(crate) fn record_rejection(
         &mut self,
         conn: ConnId,
         client: Arc<str>,
         user: Option<Arc<str>>,
-        about: &str,
-        why: Why,
+        subject: &str,
+        why: RejectionReason,
     ) {
-        let Why { cause, detail, lack, topic } = why;
+        let RejectionReason { cause, detail, lack, topic } = why;
         if self.notices.len() < NOTICES_MAX {
-            self.notices.push(Notice {
+            self.notices.push(RejectionNotice {
                 conn,
                 client,
                 user,
@@ -100,7 +100,7 @@ impl Observer {
                 lack,
                 topic,
                 count: 1,
-                about: about.into(),
+                subject: subject.into(),
             });
         }
     }
@@ -110,23 +110,23 @@ impl Observer {
 mod tests {
     use super::*;
 
-    fn refuse(observer: &mut Observer, about: &str) {
-        if observer.is_new_refusal(ConnId(1), about) {
-            observer.refused(
+    fn refuse(observer: &mut TrafficObserver, subject: &str) {
+        if observer.is_new_rejection(ConnId(1), subject) {
+            observer.record_rejection(
                 ConnId(1),
                 "pump".into(),
                 None,
-                about,
-                (Cause::QueueFull, about.to_owned()).into(),
+                subject,
+                (RejectionCause::QueueFull, subject.to_owned()).into(),
             );
         }
     }
 
     #[test]
     fn repetitions_are_counted_and_the_list_is_bounded() {
-        let mut observer = Observer::default();
-        for about in ["a", "a", "b", "a"] {
-            refuse(&mut observer, about);
+        let mut observer = TrafficObserver::default();
+        for subject in ["a", "a", "b", "a"] {
+            refuse(&mut observer, subject);
         }
         assert_eq!(observer.take_notices().iter().map(|notice| notice.count).collect::<Vec<_>>(), [2, 1, 1]);
         assert!(!observer.has_notices());

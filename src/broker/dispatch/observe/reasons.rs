@@ -3,31 +3,31 @@
 
 use tidegate_access::Identity;
 use tidegate_access::explain::in_short;
-use tidegate_model::api::{Refusal, SubscribeOutcome};
-use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::refusals::text::{escaped, grouped};
-use tidegate_model::refusals::{Cause, Lack};
+use tidegate_model::api::{LoginRejection, SubscribeOutcome};
+use tidegate_model::bridge::BRIDGE_PREFIX;
+use tidegate_model::rejections::text::{escaped, grouped};
+use tidegate_model::rejections::{RejectionCause, RoomShortage};
 use tidegate_model::text::waiting;
 use tidegate_model::topic::{self, Filter};
 use tidegate_model::{
     BrokerConfig, ConnectRequest, Message, Properties, PublishOutcome, QueueKey, SessionKey,
 };
 
-use super::notices::Why;
-use crate::demand::Claim;
+use super::notices::RejectionReason;
+use crate::demand::DiskClaim;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::classes::Classes;
+use crate::dispatch::classes::DurabilityClasses;
 use crate::dispatch::named::has_room_for_queue;
-use crate::dispatch::publish::rejection::{FullQueue, Obstacle, Rejection};
-use crate::dispatch::queues::owners::Owners;
-use crate::dispatch::space::Disk;
-use crate::dispatch::subscriptions::access::Access;
+use crate::dispatch::publish::rejection::{FullQueue, NoRoomCause, PublishRejection};
+use crate::dispatch::queues::owners::QueueOwnerView;
+use crate::dispatch::space::DiskSpace;
+use crate::dispatch::subscriptions::access::AccessControl;
 use crate::origin::NotRetained;
 use crate::pools::Pools;
 use crate::queue::group::table::Groups;
 use crate::queue::table::Queues;
-use crate::queue::{Owner, Queue};
-use crate::retained::Retained;
+use crate::queue::{Queue, QueueOwner};
+use crate::retained::RetainedMessages;
 use crate::router::{Router, RuleIndex};
 use crate::session::table::Sessions;
 
@@ -39,9 +39,9 @@ const TOPIC_BYTES_MAX: usize = 60;
 const HAS_CONTROL_CHARACTER: &str = "has a control character (mqtt.reject_control_characters)";
 
 /// A read-only view of what can be the reason for a rejection.
-pub(crate) struct Reasons<'a> {
+pub(crate) struct RejectionExplainer<'a> {
     limits: &'a BrokerConfig,
-    access: &'a Access,
+    access: &'a AccessControl,
     sessions: &'a Sessions,
     groups: &'a Groups,
     queues: &'a Queues,
@@ -49,17 +49,17 @@ pub(crate) struct Reasons<'a> {
     subscriptions: usize,
     router: &'a Router,
     pools: &'a Pools,
-    classes: &'a Classes,
-    disk: &'a Disk,
-    retained: &'a Retained,
+    classes: &'a DurabilityClasses,
+    disk: &'a DiskSpace,
+    retained: &'a RetainedMessages,
 }
 
 impl Dispatcher {
-    pub(crate) fn reasons(&self) -> Reasons<'_> {
+    pub(crate) fn reasons(&self) -> RejectionExplainer<'_> {
         let Self { limits, access, sessions, groups, queues, router, pools, classes, disk, retained, .. } =
             self;
         let subscriptions = self.subscriptions;
-        Reasons {
+        RejectionExplainer {
             limits,
             access,
             sessions,
@@ -75,32 +75,36 @@ impl Dispatcher {
     }
 }
 
-impl<'a> Reasons<'a> {
+impl<'a> RejectionExplainer<'a> {
     /// Why the message of the session `key` was rejected. `rule_index` is the rule for its topic.
     pub(crate) fn why_not_published(
         &self,
         key: SessionKey,
         message: &Message,
-        rejection: &Rejection,
+        rejection: &PublishRejection,
         rule_index: RuleIndex,
-    ) -> Why {
+    ) -> RejectionReason {
         let topic = message.topic();
         match rejection.outcome() {
             PublishOutcome::TooLarge | PublishOutcome::PackRejected => {
                 let bytes = message.payload().len();
-                (Cause::PayloadTooLarge, format!("a payload of {bytes} bytes to {}", shortened(topic))).into()
+                (
+                    RejectionCause::PayloadTooLarge,
+                    format!("a payload of {bytes} bytes to {}", shortened(topic)),
+                )
+                    .into()
             }
             PublishOutcome::NotAuthorized => {
                 let rights = self.sessions[key].rights();
                 let why = rights.map(|rights| in_short(rights, &rights.write(topic))).unwrap_or_default();
-                Why::denied(Cause::PublishDenied, topic, &why)
+                RejectionReason::denied(RejectionCause::PublishDenied, topic, &why)
             }
             PublishOutcome::QuotaExceeded if self.sessions[key].lacks_room_for_identifier(message) => {
                 let what = "unreleased QoS 2 messages take as much memory as limits.session_state_max allows";
-                (Cause::QueueFull, format!("{}: {what}", shortened(topic))).into()
+                (RejectionCause::QueueFull, format!("{}: {what}", shortened(topic))).into()
             }
             PublishOutcome::QuotaExceeded => self.why_no_room(message, rejection, rule_index),
-            _ => (Cause::TopicRefused, self.why_no_topic(topic, message.properties())).into(),
+            _ => (RejectionCause::TopicRejected, self.why_no_topic(topic, message.properties())).into(),
         }
     }
 
@@ -121,49 +125,74 @@ impl<'a> Reasons<'a> {
     }
 
     /// Puts a `rejection` for lack of room into words. `rule_index` is the rule for the message's topic.
-    pub(crate) fn why_no_room(&self, message: &Message, rejection: &Rejection, rule_index: RuleIndex) -> Why {
+    pub(crate) fn why_no_room(
+        &self,
+        message: &Message,
+        rejection: &PublishRejection,
+        rule_index: RuleIndex,
+    ) -> RejectionReason {
         let topic = shortened(message.topic());
         let full_store = || {
             let detail = format!("{topic}: the disk is full");
-            Why { cause: Cause::DiskFull, detail, lack: Some(Lack::Disk), topic: None }
+            RejectionReason {
+                cause: RejectionCause::DiskFull,
+                detail,
+                lack: Some(RoomShortage::Disk),
+                topic: None,
+            }
         };
 
         match rejection {
-            Rejection::Queues(full) => self.why_queue_is_full(message, full[0], rule_index),
-            Rejection::Retained(NotRetained::Limit) => self.why_not_retained(message),
-            Rejection::Retained(NotRetained::StoreFull) => full_store(),
-            Rejection::NoQueue(_) if self.disk.store_is_full() => full_store(),
-            Rejection::NoQueue(_) => {
-                (Cause::TooManyQueues, format!("{topic}: {}", self.why_no_queue(message.topic()))).into()
+            PublishRejection::Queues(full) => self.why_queue_is_full(message, full[0], rule_index),
+            PublishRejection::Retained(NotRetained::Limit) => self.why_not_retained(message),
+            PublishRejection::Retained(NotRetained::StoreFull) => full_store(),
+            PublishRejection::NoQueue(_) if self.disk.store_is_full() => full_store(),
+            PublishRejection::NoQueue(_) => {
+                (RejectionCause::TooManyQueues, format!("{topic}: {}", self.why_no_queue(message.topic())))
+                    .into()
             }
-            Rejection::Other(_) => {
-                (Cause::QueueFull, format!("{topic}: earlier messages of its publisher still wait")).into()
+            PublishRejection::Other(_) => {
+                (RejectionCause::QueueFull, format!("{topic}: earlier messages of its publisher still wait"))
+                    .into()
             }
         }
     }
 
-    fn why_queue_is_full(&self, message: &Message, full: FullQueue, rule_index: RuleIndex) -> Why {
+    fn why_queue_is_full(
+        &self,
+        message: &Message,
+        full: FullQueue,
+        rule_index: RuleIndex,
+    ) -> RejectionReason {
         let FullQueue { key, claim, obstacle } = full;
         let topic = shortened(message.topic());
         let queue = &self.queues[key];
         let whose = self.whose(queue);
 
         match obstacle {
-            Obstacle::Oversize => (Cause::QueueFull, self.why_oversize(key, message)).into(),
-            Obstacle::Limit => {
+            NoRoomCause::Oversize => (RejectionCause::QueueFull, self.why_oversize(key, message)).into(),
+            NoRoomCause::Limit => {
                 let waiting = waiting(queue.messages());
                 let name =
                     if whose.starts_with("the queue ") { whose } else { format!("the queue of {whose}") };
                 let detail = format!("{topic}: {name} is full, {waiting} in it");
-                let lack = Some(Lack::Queue { queue: key, messages: queue.messages() });
-                Why { cause: Cause::QueueFull, detail, lack, topic: None }
+                let lack = Some(RoomShortage::Queue { queue: key, messages: queue.messages() });
+                RejectionReason { cause: RejectionCause::QueueFull, detail, lack, topic: None }
             }
-            Obstacle::Disk(shortage) => {
+            NoRoomCause::Disk(shortage) => {
                 let filter = self.classes.rule(rule_index).map_or("", |rule| &rule.filter);
                 let why = self.disk.explain(key, queue, shortage.cause, self.owners(), &whose, filter);
-                let lack =
-                    Some(Lack::DiskShare { queue: key, bytes: claim.size, disk_part: claim.disk_part });
-                Why { cause: Cause::DiskFull, detail: format!("{topic}: {why}"), lack, topic: None }
+                let lack = Some(RoomShortage::DiskShare {
+                    queue: key,
+                    bytes: claim.size,
+                    disk_part: claim.disk_part,
+                });
+                RejectionReason {
+                    cause: RejectionCause::DiskFull,
+                    detail: format!("{topic}: {why}"),
+                    lack,
+                    topic: None,
+                }
             }
         }
     }
@@ -177,29 +206,35 @@ impl<'a> Reasons<'a> {
     }
 
     /// Explains to operators which limit keeps the message from being retained.
-    pub(crate) fn why_not_retained(&self, message: &Message) -> Why {
+    pub(crate) fn why_not_retained(&self, message: &Message) -> RejectionReason {
         if self.retained.is_too_large(message) {
             let topic = shortened(message.topic());
             let most = grouped(self.limits.retainable_bytes_max());
             let detail = format!("{topic}: this store retains messages of at most {most} bytes");
-            return (Cause::RetainedTooLarge, detail).into();
+            return (RejectionCause::RetainedTooLarge, detail).into();
         }
         let lack = self.retained.lack_for(message);
-        Why { cause: Cause::RetainedFull, detail: message.topic().to_owned(), lack, topic: None }
+        RejectionReason {
+            cause: RejectionCause::RetainedFull,
+            detail: message.topic().to_owned(),
+            lack,
+            topic: None,
+        }
     }
 
     /// Whether there is room again where a rejected message has found none.
-    pub(crate) fn has_room_after(&self, lack: Lack) -> bool {
+    pub(crate) fn has_room_after(&self, lack: RoomShortage) -> bool {
         match lack {
             // Require the queue to have halved: a slow consumer frees one place now and then, which solves nothing.
-            Lack::Queue { queue, messages } => {
+            RoomShortage::Queue { queue, messages } => {
                 self.queues.get(queue).is_none_or(|queue| queue.messages() * 2 < messages)
             }
-            Lack::DiskShare { queue, bytes, disk_part } if self.queues.get(queue).is_some() => {
-                self.disk.shortage(queue, Claim::new(bytes, disk_part), self.queues, self.owners()).is_none()
-            }
-            Lack::DiskShare { .. } | Lack::Disk => !self.disk.store_is_full(),
-            Lack::Retained { bytes } => self.retained.has_room_for_new_topic(bytes),
+            RoomShortage::DiskShare { queue, bytes, disk_part } if self.queues.get(queue).is_some() => self
+                .disk
+                .shortage(queue, DiskClaim::new(bytes, disk_part), self.queues, self.owners())
+                .is_none(),
+            RoomShortage::DiskShare { .. } | RoomShortage::Disk => !self.disk.store_is_full(),
+            RoomShortage::Retained { bytes } => self.retained.has_room_for_new_topic(bytes),
         }
     }
 
@@ -215,8 +250,13 @@ impl<'a> Reasons<'a> {
     }
 
     /// Why the subscription of the session `key` to `filter` was rejected.
-    pub(crate) fn why_not_subscribed(&self, key: SessionKey, filter: &str, refused: SubscribeOutcome) -> Why {
-        match refused {
+    pub(crate) fn why_not_subscribed(
+        &self,
+        key: SessionKey,
+        filter: &str,
+        rejection: SubscribeOutcome,
+    ) -> RejectionReason {
+        match rejection {
             SubscribeOutcome::NotAuthorized => {
                 let rights = self.sessions[key].rights();
                 let parsed = Filter::parse(filter, self.limits).ok();
@@ -224,22 +264,25 @@ impl<'a> Reasons<'a> {
                     let shared = filter.is_shared() || topic::is_queue(&filter.filter);
                     in_short(rights, &rights.subscribe(&filter.filter, shared))
                 });
-                Why::denied(Cause::SubscribeDenied, filter, &why.unwrap_or_default())
+                RejectionReason::denied(RejectionCause::SubscribeDenied, filter, &why.unwrap_or_default())
             }
             SubscribeOutcome::QuotaExceeded => {
                 let why = self.why_no_subscription(key, filter);
-                (Cause::FilterRefused, format!("{}: {why}", shortened(filter))).into()
+                (RejectionCause::FilterRejected, format!("{}: {why}", shortened(filter))).into()
             }
-            SubscribeOutcome::SharedNoLocal => {
-                (Cause::FilterRefused, format!("{filter}: a shared subscription cannot have No Local")).into()
-            }
+            SubscribeOutcome::SharedNoLocal => (
+                RejectionCause::FilterRejected,
+                format!("{filter}: a shared subscription cannot have No Local"),
+            )
+                .into(),
             SubscribeOutcome::FilterInvalid if self.access.rejects_characters_of(filter) => {
-                (Cause::FilterRefused, format!("\"{}\" {HAS_CONTROL_CHARACTER}", shortened(filter))).into()
+                (RejectionCause::FilterRejected, format!("\"{}\" {HAS_CONTROL_CHARACTER}", shortened(filter)))
+                    .into()
             }
             SubscribeOutcome::FilterInvalid | SubscribeOutcome::Granted(_) => {
                 let why = Filter::parse(filter, self.limits).err();
                 let why = why.map_or_else(|| "is not valid".to_owned(), |error| error.to_string());
-                (Cause::FilterRefused, format!("\"{}\" {why}", shortened(filter))).into()
+                (RejectionCause::FilterRejected, format!("\"{}\" {why}", shortened(filter))).into()
             }
         }
     }
@@ -269,56 +312,59 @@ impl<'a> Reasons<'a> {
         &self,
         request: &ConnectRequest,
         identity: &Identity,
-        refused: Refusal,
-    ) -> Why {
+        rejection: LoginRejection,
+    ) -> RejectionReason {
         let will = request.will.as_ref().map_or("", |will| &will.topic);
         let is_of_another = self.access.is_owned_by_another(&request.client_id, identity, self.sessions);
-        let (cause, detail) = match refused {
-            Refusal::ClientIdInvalid if request.client_id.starts_with(LINK_PREFIX) => {
-                (Cause::ClientId, "begins with $bridge/, which is reserved for bridges".to_owned())
+        let (cause, detail) = match rejection {
+            LoginRejection::ClientIdInvalid if request.client_id.starts_with(BRIDGE_PREFIX) => {
+                (RejectionCause::ClientId, "begins with $bridge/, which is reserved for bridges".to_owned())
             }
-            Refusal::ClientIdInvalid => {
+            LoginRejection::ClientIdInvalid => {
                 let bytes = request.client_id.len();
                 let max = self.limits.client_id_bytes_max;
-                (Cause::ClientId, format!("has {bytes} bytes, and limits.client_id_max is {max}"))
+                (RejectionCause::ClientId, format!("has {bytes} bytes, and limits.client_id_max is {max}"))
             }
-            Refusal::WillInvalid => {
+            LoginRejection::WillInvalid => {
                 let properties = request.will.as_ref().and_then(|will| will.properties.as_deref());
-                (Cause::WillRefused, self.why_no_topic(will, properties))
+                (RejectionCause::WillRejected, self.why_no_topic(will, properties))
             }
-            Refusal::WillTooLarge => {
+            LoginRejection::WillTooLarge => {
                 let bytes = request.will.as_ref().map_or(0, |will| will.payload.len());
-                (Cause::PayloadTooLarge, format!("a will of {bytes} bytes"))
+                (RejectionCause::PayloadTooLarge, format!("a will of {bytes} bytes"))
             }
-            Refusal::QuotaExceeded if !self.sessions.has_room_for(request, self.limits) => {
+            LoginRejection::QuotaExceeded if !self.sessions.has_room_for(request, self.limits) => {
                 let max = self.limits.sessions_max;
-                (Cause::Full, format!("there are {max} sessions, as many as limits.sessions_max allows"))
+                (
+                    RejectionCause::Full,
+                    format!("there are {max} sessions, as many as limits.sessions_max allows"),
+                )
             }
-            Refusal::QuotaExceeded if !self.disk.store_is_full() => {
+            LoginRejection::QuotaExceeded if !self.disk.store_is_full() => {
                 let what = "wills and long names take as much memory as limits.session_state_max allows";
-                (Cause::Full, what.to_owned())
+                (RejectionCause::Full, what.to_owned())
             }
-            Refusal::QuotaExceeded => {
-                (Cause::Full, "the disk is full, and its session would have to be kept".to_owned())
+            LoginRejection::QuotaExceeded => {
+                (RejectionCause::Full, "the disk is full, and its session would have to be kept".to_owned())
             }
-            _ if request.will.is_some() && !is_of_another => (Cause::WillDenied, will.to_owned()),
-            _ => (Cause::OtherUser, String::new()),
+            _ if request.will.is_some() && !is_of_another => (RejectionCause::WillDenied, will.to_owned()),
+            _ => (RejectionCause::OtherUser, String::new()),
         };
-        let topic = (cause == Cause::WillDenied).then(|| will.into());
-        Why { cause, detail, lack: None, topic }
+        let topic = (cause == RejectionCause::WillDenied).then(|| will.into());
+        RejectionReason { cause, detail, lack: None, topic }
     }
 
     /// Whose queue it is, in words.
     fn whose(&self, queue: &Queue) -> String {
         let name = match queue.owner() {
-            Owner::Session(key) => &**self.sessions[key].client_id(),
-            Owner::Group(key) => self.groups[key].name(),
+            QueueOwner::Session(key) => &**self.sessions[key].client_id(),
+            QueueOwner::Group(key) => self.groups[key].name(),
         };
         self.owners().kind(queue).owner(name, OWNER_BYTES_MAX)
     }
 
-    fn owners(&self) -> Owners<'a> {
-        Owners::new(self.sessions, self.groups)
+    fn owners(&self) -> QueueOwnerView<'a> {
+        QueueOwnerView::new(self.sessions, self.groups)
     }
 }
 

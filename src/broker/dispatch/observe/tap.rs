@@ -1,8 +1,8 @@
 //! Live traffic for operators: a sample of the messages that match a watcher's filter, and the rates of
 //! topics. No publisher waits for either, and while nobody watches, a message costs one comparison.
 //!
-//! A driver calls [`Observer::watch`] and then [`Observer::take_seen`] a few times a second, or
-//! [`Observer::top_topics`] every few seconds. Bounds: [`WATCHERS_MAX`], [`SEEN_PER_S_MAX`],
+//! A driver calls [`TrafficObserver::watch`] and then [`TrafficObserver::take_seen`] a few times a second, or
+//! [`TrafficObserver::top_topics`] every few seconds. Bounds: [`WATCHERS_MAX`], [`SEEN_PER_S_MAX`],
 //! [`SEEN_BYTES_MAX`], `WAITING_BYTES_MAX`, `TOPICS_MAX`.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 use tidegate_model::topic::{Filter, TopicError, matches};
 use tidegate_model::{BrokerConfig, Message, Mono, Now, Qos, SharedSort, Wall};
 
-use super::Observer;
+use super::TrafficObserver;
 use crate::session::Session;
 
 /// The most watchers of live traffic at a time.
@@ -198,7 +198,7 @@ fn prefix(topic: &str) -> &str {
 
 /// The operators' view of live traffic: who watches which messages, and the message rates of topics.
 #[derive(Debug, Default)]
-pub(super) struct Tap {
+pub(super) struct TrafficTap {
     /// Whether anybody watches messages or topic rates.
     pub(super) is_open: bool,
     watchers: Vec<Watcher>,
@@ -206,7 +206,7 @@ pub(super) struct Tap {
     counts: Option<Counts>,
 }
 
-impl Tap {
+impl TrafficTap {
     /// Shows an accepted message to the watchers, and counts it for the topic rates. A will has no
     /// `publisher`.
     #[cold]
@@ -231,7 +231,7 @@ impl Tap {
     }
 }
 
-impl Observer {
+impl TrafficObserver {
     /// Adds a watcher for a filter from [`message_filter`], and returns its number. With `client` it sees
     /// only the messages of that client identifier or user name.
     ///
@@ -292,18 +292,18 @@ mod tests {
         Now { mono: Mono(millis * 1000), wall: Wall(millis) }
     }
 
-    fn pass(observer: &mut Observer, topic: &str, payload: &[u8], millis: u64) {
+    fn pass(observer: &mut TrafficObserver, topic: &str, payload: &[u8], millis: u64) {
         let message = Message::new(topic, payload, MessageHead::default());
         observer.published(&message, topic, None, at(millis));
     }
 
-    fn watch(observer: &mut Observer, filter: &str) -> Result<u64, WatchError> {
+    fn watch(observer: &mut TrafficObserver, filter: &str) -> Result<u64, WatchError> {
         observer.watch(message_filter(filter, &BrokerConfig::default())?, None)
     }
 
     #[test]
     fn a_watcher_sees_some_messages_of_its_filter_and_hears_how_many_it_did_not_see() {
-        let mut observer = Observer::default();
+        let mut observer = TrafficObserver::default();
         let watcher = watch(&mut observer, "a/+").unwrap();
         pass(&mut observer, "b", b"", 0);
         for number in 0..=SEEN_PER_S_MAX {
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn who_does_not_take_what_it_sees_costs_a_bounded_amount_of_memory() {
-        let mut observer = Observer::default();
+        let mut observer = TrafficObserver::default();
         let watcher = watch(&mut observer, "#").unwrap();
         for second in 0..100 {
             pass(&mut observer, "a", &[0; SEEN_BYTES_MAX], second * 1000);
@@ -331,8 +331,9 @@ mod tests {
 
     #[test]
     fn what_cannot_be_watched_is_refused_with_the_remedy() {
-        let mut observer = Observer::default();
-        let said = |observer: &mut Observer, filter: &str| watch(observer, filter).unwrap_err().to_string();
+        let mut observer = TrafficObserver::default();
+        let said =
+            |observer: &mut TrafficObserver, filter: &str| watch(observer, filter).unwrap_err().to_string();
         assert!(said(&mut observer, "a/#/b").contains("wildcard"));
         assert!(said(&mut observer, "$share/g/a").contains("leave out $share/"));
         for _ in 0..WATCHERS_MAX {
@@ -343,7 +344,7 @@ mod tests {
 
     #[test]
     fn topics_are_counted_by_their_first_levels_while_somebody_asks() {
-        let mut observer = Observer::default();
+        let mut observer = TrafficObserver::default();
         assert_eq!(observer.top_topics(at(0)), None);
         for number in 0..8 {
             pass(&mut observer, &format!("hall/1/pump/{number}"), b"", 100);
@@ -360,7 +361,7 @@ mod tests {
 
     #[test]
     fn of_more_topics_than_are_counted_the_most_frequent_stay() {
-        let mut observer = Observer::default();
+        let mut observer = TrafficObserver::default();
         observer.top_topics(at(0));
         for number in 0..2000 {
             pass(&mut observer, &format!("rare/{number}"), b"", 1);

@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::topic::matches;
 use tidegate_model::{Now, Qos, SharedSort, Wall};
 
-use super::Observer;
+use super::TrafficObserver;
 use crate::session::Session;
 
 /// Up to this many messages of a client in a second are all counted. Further ones are sampled.
@@ -31,7 +31,7 @@ const TOPIC_BYTES_MAX: usize = 256;
 
 /// A topic that a client has published to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SentTo {
+pub struct RecentTopic {
     /// The topic, without control characters.
     pub topic: Box<str>,
     /// A lower bound of the client's messages to the topic: beyond four messages a second, only a sample is
@@ -49,19 +49,19 @@ struct TopicSlot {
     /// The hash of the client ID and the topic together.
     hash: u64,
     is_of_bridge: bool,
-    sent: SentTo,
+    sent: RecentTopic,
 }
 
 /// The topics that clients have published to lately, in a table of fixed size.
 #[derive(Debug, Default)]
-pub(super) struct Topics {
+pub(super) struct RecentTopics {
     hasher: DefaultHashBuilder,
     /// The hash table of recent topics: [`SETS`] buckets of [`WAYS`] slots each. Empty until the first
     /// message.
     places: Vec<TopicSlot>,
 }
 
-impl Topics {
+impl RecentTopics {
     /// Records that the session's client has published to `topic`. A new topic replaces the least recently
     /// seen one in its hash bucket. Call it only for [sampled](is_counted) messages.
     #[cold]
@@ -80,7 +80,7 @@ impl Topics {
         let Some(way) = known.or_else(oldest) else { return };
         let place = &mut set[way];
         if known.is_none() {
-            let sent = SentTo { topic: plain(topic, TOPIC_BYTES_MAX), ..SentTo::default() };
+            let sent = RecentTopic { topic: plain(topic, TOPIC_BYTES_MAX), ..RecentTopic::default() };
             *place = TopicSlot { client, hash, is_of_bridge: !session.kind().is_client(), sent };
         }
         place.sent.count = place.sent.count.saturating_add(1);
@@ -89,12 +89,12 @@ impl Topics {
     }
 }
 
-impl Observer {
+impl TrafficObserver {
     /// The last topics that a client has published to, the latest first.
-    pub fn topics_of(&self, client_id: &str) -> Vec<SentTo> {
+    pub fn topics_of(&self, client_id: &str) -> Vec<RecentTopic> {
         let client = self.topics.hasher.hash_one(client_id);
         let own = self.topics.places.iter().filter(|place| place.client == client && place.sent.count > 0);
-        let mut found: Vec<SentTo> = own.map(|place| place.sent.clone()).collect();
+        let mut found: Vec<RecentTopic> = own.map(|place| place.sent.clone()).collect();
         found.shared_sort_by(|a, b| b.last.cmp(&a.last).then_with(|| a.topic.cmp(&b.topic)));
         found.truncate(LISTED_MAX);
         found
@@ -120,23 +120,23 @@ const NUMBER_BITS: u32 = 20;
 /// divided by the golden ratio.
 const SPREAD: u32 = 0x9e37_79b9;
 
-/// Whether a client's next message is sampled for the list of its recent topics. `noted` is the client's sampling
+/// Whether a client's next message is sampled for the list of its recent topics. `state` is the client's sampling
 /// state: the current second, and how many messages have come in it.
 #[inline]
-pub(super) fn is_counted(noted: &mut u32, now: Now) -> bool {
+pub(super) fn is_counted(state: &mut u32, now: Now) -> bool {
     let second = (now.mono.0 / 1_000_000) as u32;
     let begun = second << NUMBER_BITS;
-    let number = noted.wrapping_sub(begun);
+    let number = state.wrapping_sub(begun);
     // Restart the count at 1 if a new second has begun.
     if number >= 1 << NUMBER_BITS {
-        *noted = begun + 1;
+        *state = begun + 1;
         return true;
     }
     // Stop counting at the maximum, so that the count does not overflow into the bits of the second.
     if number == (1 << NUMBER_BITS) - 1 {
         return false;
     }
-    *noted += 1;
+    *state += 1;
     if number < ALL_PER_S_MAX {
         return true;
     }
@@ -154,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    fn add(observer: &mut Observer, client_id: &str, topic: &str, qos: Qos, now: Wall) {
+    fn add(observer: &mut TrafficObserver, client_id: &str, topic: &str, qos: Qos, now: Wall) {
         observer.topics.count(&mut Session::for_test(client_id), topic, qos, now);
     }
 
@@ -164,26 +164,26 @@ mod tests {
 
     #[test]
     fn who_sends_slowly_is_counted_exactly_and_of_a_flood_a_few_are() {
-        let mut noted = 0;
+        let mut state = 0;
         let mut counted =
-            |millis: u64, sent: usize| (0..sent).filter(|_| is_counted(&mut noted, at(millis))).count();
+            |millis: u64, sent: usize| (0..sent).filter(|_| is_counted(&mut state, at(millis))).count();
         assert_eq!([0, 1000, 2500, 5_000_000_000].map(|millis| counted(millis, 4)), [4; 4]);
         assert_eq!([100, 1_100_000].map(|sent| counted(7_000_000_000 + sent as u64 * 1000, sent)), [9, 22]);
     }
 
     #[test]
     fn each_topic_of_a_client_that_sends_them_in_the_same_order_is_seen_after_a_while() {
-        let mut noted = 0;
+        let mut state = 0;
         let mut seen = std::collections::BTreeSet::new();
         for second in 0..200 {
-            seen.extend((0..50).filter(|_| is_counted(&mut noted, at(second * 1000 + 30))));
+            seen.extend((0..50).filter(|_| is_counted(&mut state, at(second * 1000 + 30))));
         }
         assert_eq!(seen.len(), 50);
     }
 
     #[test]
     fn the_last_topics_of_a_client_are_listed_with_their_counts_and_those_of_others_are_not() {
-        let mut observer = Observer::default();
+        let mut observer = TrafficObserver::default();
         for number in 0..12 {
             add(&mut observer, "pump", &format!("plant/{number}"), Qos::AtMostOnce, Wall(number));
             add(&mut observer, "lamp", "hall", Qos::AtLeastOnce, Wall(number));
@@ -193,14 +193,14 @@ mod tests {
         assert_eq!((found.len(), &*found[0].topic, found[0].count), (LISTED_MAX, "plant/3", 2));
         assert_eq!(
             observer.topics_of("lamp"),
-            [SentTo { topic: "hall".into(), count: 12, last: Wall(11), qos: 1 }]
+            [RecentTopic { topic: "hall".into(), count: 12, last: Wall(11), qos: 1 }]
         );
         assert_eq!(observer.topics_of("nobody"), []);
     }
 
     #[test]
     fn the_busiest_topic_is_one_of_a_client_that_no_filter_matches() {
-        let mut observer = Observer::default();
+        let mut observer = TrafficObserver::default();
         for topic in ["$own", "$own", "$own", "sent", "sent", "kept"] {
             add(&mut observer, "pump", topic, Qos::AtMostOnce, Wall(1));
         }
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn ever_new_topics_take_no_more_memory_and_the_latest_stay() {
-        let mut observer = Observer::default();
+        let mut observer = TrafficObserver::default();
         for number in 0..5000 {
             add(
                 &mut observer,

@@ -2,16 +2,16 @@
 
 use tidegate_model::{Message, Now, topic};
 
-use super::Planned;
-use super::rejection::Rejection;
-use crate::demand::{Claim, Demand, RetainedDemand};
+use super::PlannedCopy;
+use super::rejection::PublishRejection;
+use crate::demand::{DiskClaim, RetainedDemand, TransactionDemand};
 use crate::dispatch::Dispatcher;
 use crate::origin::{MessageOrigin, NotRetained, PackSender};
 use crate::router::Sink;
 use crate::topics::is_sys;
 
 /// The result of checking, without publishing a message, that its queues have room.
-struct Checked {
+struct RoomCheck {
     /// Whether a retained value on the topic would be stored, and the store is full.
     finds_full: bool,
     /// Whether the message is for a queue, or for a client or bridge that is connected.
@@ -20,7 +20,7 @@ struct Checked {
 
 /// Who would get a message that came in a pack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Receiver {
+pub(crate) enum ReceiverKind {
     /// A subscriber, a queue or a bridge.
     Consumer,
     /// Only the retained values of this broker.
@@ -35,8 +35,8 @@ impl Dispatcher {
         &mut self,
         message: &Message,
         origin: MessageOrigin<'_>,
-        demand: &mut Demand,
-    ) -> Result<(), Rejection> {
+        demand: &mut TransactionDemand,
+    ) -> Result<(), PublishRejection> {
         if topic::is_queue(message.topic()) {
             self.create_destination(message.topic())?;
         }
@@ -50,13 +50,13 @@ impl Dispatcher {
         origin: MessageOrigin<'_>,
         demand: &mut RetainedDemand,
         now: Now,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), PublishRejection> {
         if !message.retain() {
             return Ok(());
         }
         let (_, rule_index) = self.router.route_and_rule(message.topic());
         let policy = self.retained_policy(message, rule_index, now);
-        self.retained.add_to_demand(demand, message, origin, policy).map_err(Rejection::Retained)
+        self.retained.add_to_demand(demand, message, origin, policy).map_err(PublishRejection::Retained)
     }
 
     /// Checks, without publishing, that the queues and the disk have room for a message that came in a pack.
@@ -65,18 +65,18 @@ impl Dispatcher {
         &mut self,
         message: &Message,
         sender: PackSender,
-    ) -> Result<Receiver, Rejection> {
-        let Checked { finds_full, has_receiver } =
+    ) -> Result<ReceiverKind, PublishRejection> {
+        let RoomCheck { finds_full, has_receiver } =
             self.check_queues(message, MessageOrigin::PackCheck(sender), None)?;
         let is_value = message.retain() && !message.payload().is_empty();
         if finds_full && is_value {
-            return Err(Rejection::Retained(NotRetained::StoreFull));
+            return Err(PublishRejection::Retained(NotRetained::StoreFull));
         }
         if has_receiver {
-            return Ok(Receiver::Consumer);
+            return Ok(ReceiverKind::Consumer);
         }
         let is_retained = message.retain() && self.fits_retained_limits(message);
-        Ok(if is_retained { Receiver::RetainedValues } else { Receiver::Nobody })
+        Ok(if is_retained { ReceiverKind::RetainedValues } else { ReceiverKind::Nobody })
     }
 
     /// Checks, without publishing, that each queue of the message has room.
@@ -84,26 +84,32 @@ impl Dispatcher {
         &mut self,
         message: &Message,
         origin: MessageOrigin<'_>,
-        demand: Option<&mut Demand>,
-    ) -> Result<Checked, Rejection> {
+        demand: Option<&mut TransactionDemand>,
+    ) -> Result<RoomCheck, PublishRejection> {
         let (routes, rule_index) = self.router.route_and_rule(message.topic());
-        let treatment = self.classes.treatment(rule_index);
-        if treatment.in_memory {
+        let storage = self.classes.storage(rule_index);
+        if storage.in_memory {
             self.make_memory_queues(&routes);
         }
         let mut plan = std::mem::take(&mut self.plan);
-        let result = self.plan_routes(&routes, treatment, message, origin, &mut plan);
+        let result = self.plan_routes(&routes, storage, message, origin, &mut plan);
         let has_receiver = plan.iter().any(|planned| self.has_receiver(planned));
         if let Some(demand) = demand {
-            self.add_copies(demand, self.claim_of(message, treatment, origin, &plan), &plan, message);
+            self.add_copies(demand, self.claim_of(message, storage, origin, &plan), &plan, message);
         }
         plan.clear();
         self.plan = plan;
-        let finds_full = self.disk.store_is_full() && !treatment.in_memory && !is_sys(message.topic());
-        result.map(|()| Checked { finds_full, has_receiver })
+        let finds_full = self.disk.store_is_full() && !storage.in_memory && !is_sys(message.topic());
+        result.map(|()| RoomCheck { finds_full, has_receiver })
     }
 
-    fn add_copies(&self, demand: &mut Demand, claim: Claim, plan: &[Planned], message: &Message) {
+    fn add_copies(
+        &self,
+        demand: &mut TransactionDemand,
+        claim: DiskClaim,
+        plan: &[PlannedCopy],
+        message: &Message,
+    ) {
         for planned in plan {
             if planned.queued && self.queues[planned.queue].limits_transactions() {
                 demand.add(self.queues.reference(planned.queue), self.claim_of_copy(claim, planned, message));
@@ -113,7 +119,7 @@ impl Dispatcher {
 
     /// Whether the copy is for a queue or a connected client. A queue counts even if its overflow policy
     /// drops the copy: the operator has chosen that policy.
-    fn has_receiver(&self, planned: &Planned) -> bool {
+    fn has_receiver(&self, planned: &PlannedCopy) -> bool {
         match planned.sink {
             _ if planned.queued => true,
             Sink::Session(session) => self.sessions[session].conn().is_some(),

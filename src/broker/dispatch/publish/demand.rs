@@ -1,30 +1,30 @@
-//! Checks the [`Demand`] of a transaction against the room that its queues have now.
+//! Checks the [`TransactionDemand`] of a transaction against the room that its queues have now.
 
 use tidegate_model::{DropCause, Overflow};
 
-use super::rejection::{FullQueue, Obstacle, Rejection};
-use crate::demand::{Demand, QueueDemand};
+use super::rejection::{FullQueue, NoRoomCause, PublishRejection};
+use crate::demand::{QueueDemand, TransactionDemand};
 use crate::dispatch::Dispatcher;
-use crate::origin::{MessageOrigin, Skipping};
+use crate::origin::{MessageOrigin, SkippingQueues};
 use crate::queue::QueueRef;
-use crate::queue::overflow::{Amount, OverflowOutcome};
+use crate::queue::overflow::{MessageAmount, OverflowOutcome};
 
 impl Dispatcher {
     /// Checks that each queue has room now for each message of `demand` alone. `pending` is what committed
     /// transactions have yet to add to a queue. The next one waits for them, unless the queue has room for all.
     pub(crate) fn check_demand(
         &self,
-        demand: &Demand,
-        pending: impl Fn(QueueRef) -> Amount,
+        demand: &TransactionDemand,
+        pending: impl Fn(QueueRef) -> MessageAmount,
         origin: MessageOrigin<'_>,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), PublishRejection> {
         let mut full = Vec::new();
         for (&reference, &QueueDemand { amount, hardest: claim }) in demand.by_queue() {
             let Some(queue) = self.queues.current(reference) else { continue };
             let key = reference.key;
             let pending = pending(reference);
-            if pending.messages > 0 && !queue.would_hold(queue.amount() + pending + amount) {
-                full.push(FullQueue { key, claim, obstacle: Obstacle::Limit });
+            if pending.messages > 0 && !queue.would_fit(queue.amount() + pending + amount) {
+                full.push(FullQueue { key, claim, obstacle: NoRoomCause::Limit });
                 continue;
             }
 
@@ -32,21 +32,21 @@ impl Dispatcher {
             if let Some((OverflowOutcome::Reject, shortage)) =
                 self.verdict_on_disk(key, claim, by_limits, origin)
             {
-                full.push(FullQueue { key, claim, obstacle: Obstacle::Disk(shortage) });
+                full.push(FullQueue { key, claim, obstacle: NoRoomCause::Disk(shortage) });
             }
         }
-        Rejection::unless_empty(full)
+        PublishRejection::unless_empty(full)
     }
 
     /// The `drop-tail` queues that have no room for all of `demand`, and so take nothing of it. An empty queue
     /// takes all, or it could never get a transaction above its limits. `settled` leaves a queue with the same commit.
     pub(crate) fn skipping(
         &self,
-        demand: &Demand,
-        settled: impl Fn(QueueRef) -> Amount,
+        demand: &TransactionDemand,
+        settled: impl Fn(QueueRef) -> MessageAmount,
         origin: MessageOrigin<'_>,
-    ) -> Skipping {
-        let mut skipping = Skipping::new();
+    ) -> SkippingQueues {
+        let mut skipping = SkippingQueues::new();
         for (&reference, &QueueDemand { amount, hardest }) in demand.by_queue() {
             let Some(queue) = self.queues.current(reference) else { continue };
             if queue.overflow() != Overflow::DropTail {
@@ -56,8 +56,8 @@ impl Dispatcher {
             let key = reference.key;
             let settled = settled(reference);
             let is_empty = queue.messages() <= settled.messages;
-            let before_last = queue.amount() + amount - settled - Amount::of_one(hardest.size);
-            let fits = queue.would_hold(queue.amount() + amount - settled)
+            let before_last = queue.amount() + amount - settled - MessageAmount::of_one(hardest.size);
+            let fits = queue.would_fit(queue.amount() + amount - settled)
                 || self.mosquitto_would_queue(key, before_last);
             if !is_empty && !fits {
                 skipping.insert(reference, DropCause::QueueFull);

@@ -18,19 +18,19 @@
 use hashbrown::HashMap;
 use tidegate_model::{BrokerConfig, Message, Mono, QueueKey, SessionKey};
 
-use crate::dispatch::queues::owners::Owners;
+use crate::dispatch::queues::owners::QueueOwnerView;
 use crate::queue::cache::{MemoryBudget, entry_memory};
-use crate::queue::flow_control::{ConsumerState, FlowCheck, Wait};
+use crate::queue::flow_control::{ConsumerState, ConsumerWait, FlowCheck};
 use crate::queue::table::Queues;
 use crate::queue::{Queue, QueueRef};
 
 /// A queue's publishers are paused when the queue uses more than the free memory divided by this number.
-const MEMORY_SHARE_PART: usize = 4;
+const MEMORY_SHARE_DIVISOR: usize = 4;
 /// A lagging consumer has caught up when its queue is down to its share of memory divided by this number.
-const CAUGHT_UP_PART: usize = 8;
+const CAUGHT_UP_DIVISOR: usize = 8;
 /// A message that exceeds the memory for queues divided by this number is large enough to push a healthy
 /// queue to disk. So its queues are checked first, and its publisher may have to wait.
-const LARGE_PART: usize = 64;
+const LARGE_MESSAGE_DIVISOR: usize = 64;
 /// The time between two progress checks of the consumers for which publishers are paused.
 const CHECK_MILLIS: u64 = 10;
 /// The longest pause of a publisher that has deliveries to acknowledge. Its acknowledgements are not read
@@ -61,7 +61,7 @@ pub(crate) struct FlowControl {
     cache_bytes_max: usize,
     /// Whether `cache_bytes_max` is configured, and not the default.
     cache_is_set: bool,
-    inflight_bytes_max: u32,
+    in_flight_bytes_max: u32,
 }
 
 /// What flow control remembers of a publisher, to decide whether to pause it for a slow consumer.
@@ -76,7 +76,7 @@ struct Publisher {
 /// Of the queues that a message would join, one whose consumer has fallen behind and one whose consumer has
 /// not.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Receivers {
+pub(super) struct ReceivingQueues {
     /// A queue whose consumer [is behind](FlowControl::is_behind).
     pub(super) behind: Option<QueueKey>,
     /// A queue whose consumer is not behind, and does not lag.
@@ -94,7 +94,7 @@ impl FlowControl {
         Self {
             cache_bytes_max: limits.queue_window_bytes_max as usize,
             cache_is_set: limits.queue_window_is_set(),
-            inflight_bytes_max: limits.inflight_bytes_max,
+            in_flight_bytes_max: limits.inflight_bytes_max,
             ..Self::default()
         }
     }
@@ -116,10 +116,12 @@ impl FlowControl {
     #[inline(always)]
     pub(super) fn is_clear_for(&self, message: &Message, budget: &MemoryBudget) -> bool {
         let memory = entry_memory(message);
-        self.awaited == 0 && memory <= budget.bytes_max() / LARGE_PART && budget.has_volatile_room(memory)
+        self.awaited == 0
+            && memory <= budget.bytes_max() / LARGE_MESSAGE_DIVISOR
+            && budget.has_volatile_room(memory)
     }
 
-    /// Whether the publisher must not be paused for slow consumers now. [`let_through`](Self::let_through)
+    /// Whether the publisher must not be paused for slow consumers now. [`exempt`](Self::exempt)
     /// grants that.
     pub(super) fn is_exempt(&self, publisher: SessionKey, now: Mono) -> bool {
         self.publishers.get(&publisher).is_some_and(|publisher| now < publisher.free_until)
@@ -131,7 +133,7 @@ impl FlowControl {
         &self,
         queue: &Queue,
         size: u32,
-        owners: Owners<'_>,
+        owners: QueueOwnerView<'_>,
         would_spill: impl FnOnce() -> bool,
     ) -> bool {
         let is_behind = match queue.flow.state {
@@ -141,7 +143,7 @@ impl FlowControl {
             // Wait if this message alone would spill a healthy consumer's queue to disk, as a large one can.
             ConsumerState::KeepsUp => {
                 queue.is_volatile()
-                    && (queue.cache_len() > 0 || !owners.takes(queue, size, self.inflight_bytes_max))
+                    && (queue.cache_len() > 0 || !owners.takes(queue, size, self.in_flight_bytes_max))
                     && would_spill()
             }
         };
@@ -153,10 +155,10 @@ impl FlowControl {
     pub(super) fn wait_for(
         &mut self,
         publisher: SessionKey,
-        receivers: Receivers,
+        receivers: ReceivingQueues,
         queues: &mut Queues,
         now: Mono,
-    ) -> Option<Wait> {
+    ) -> Option<ConsumerWait> {
         let other = receivers.other.map(|key| QueueRef { key, serial: queues[key].serial() });
         self.check_at.get_or_insert(now.plus_millis(CHECK_MILLIS));
         let Some(key) = receivers.behind else {
@@ -171,14 +173,14 @@ impl FlowControl {
         clocks.asked = true;
         // Remember another queue of the publisher, so that the periodic check sees if the pause leaves that idle.
         clocks.other = other.or_else(|| self.publishers.get(&publisher)?.feeds(now));
-        Some(Wait { queue: QueueRef { key, serial: queue.serial() }, since: now, owes: false })
+        Some(ConsumerWait { queue: QueueRef { key, serial: queue.serial() }, since: now, owes: false })
     }
 
     /// Whether the publisher has to go on waiting for the slow consumer of `wait.queue`.
     pub(super) fn keeps_waiting(
         &mut self,
         publisher: SessionKey,
-        wait: Wait,
+        wait: ConsumerWait,
         queues: &mut Queues,
         now: Mono,
     ) -> bool {
@@ -189,20 +191,20 @@ impl FlowControl {
         // clients that flood each other would otherwise deadlock.
         let is_over = wait.owes && now.0 - wait.since.0 >= OWING_MICROS_MAX;
         if is_over {
-            self.let_through(publisher, OWING_FREE_MICROS, now);
+            self.exempt(publisher, OWING_FREE_MICROS, now);
         }
         !is_over
     }
 
     /// Exempts the publisher from waiting for any consumer for `micros` microseconds.
-    pub(super) fn let_through(&mut self, publisher: SessionKey, micros: u64, now: Mono) {
+    pub(super) fn exempt(&mut self, publisher: SessionKey, micros: u64, now: Mono) {
         self.publishers.entry(publisher).or_default().free_until = Mono(now.0 + micros);
     }
 
     /// The most bytes that a stored queue may keep in memory. A client that keeps up has no bound of its own,
     /// unless one is configured.
     #[inline]
-    pub(crate) fn cache_max(&self, queue: &Queue, owners: Owners<'_>) -> usize {
+    pub(crate) fn cache_max(&self, queue: &Queue, owners: QueueOwnerView<'_>) -> usize {
         let is_unbounded =
             queue.flow.state == ConsumerState::KeepsUp && !self.cache_is_set && owners.has_client(queue);
         if is_unbounded { usize::MAX } else { self.cache_bytes_max }
@@ -210,12 +212,12 @@ impl FlowControl {
 
     /// Makes the queue's publishers wait if a new message has brought it beyond its share of memory.
     #[inline]
-    pub(crate) fn note_fill(
+    pub(crate) fn on_cache_growth(
         &mut self,
         key: QueueKey,
         queue: &mut Queue,
         budget: &MemoryBudget,
-        owners: Owners<'_>,
+        owners: QueueOwnerView<'_>,
     ) {
         if queue.flow.state == ConsumerState::KeepsUp
             && queue.cache_memory() > self.memory_share(queue, budget)
@@ -235,17 +237,17 @@ impl FlowControl {
     /// Pauses or resumes a queue's publishers after its consumer has acknowledged or received a message. They
     /// pause if disk reads slow the consumer down, and resume once it has caught up.
     #[inline(always)]
-    pub(super) fn note_progress(
+    pub(super) fn on_progress(
         &mut self,
         key: QueueKey,
         queue: &mut Queue,
         budget: &MemoryBudget,
-        owners: Owners<'_>,
+        owners: QueueOwnerView<'_>,
         now: Mono,
     ) {
         let has_little_left =
             queue.cache_len() == 0 || queue.cache_memory() <= self.memory_share(queue, budget) / 2;
-        queue.flow.note_settled(queue.settled_bytes(), has_little_left, now);
+        queue.flow.record_settled(queue.settled_bytes(), has_little_left, now);
         if queue.is_spilled() && queue.flow.state != ConsumerState::Awaited {
             self.await_if_disk_bound(key, queue, owners, now);
         } else if queue.flow.state != ConsumerState::KeepsUp {
@@ -259,7 +261,7 @@ impl FlowControl {
         &mut self,
         queues: &mut Queues,
         budget: &MemoryBudget,
-        owners: Owners<'_>,
+        owners: QueueOwnerView<'_>,
         now: Mono,
     ) {
         if self.check_at.is_none_or(|at| at > now) {
@@ -291,7 +293,7 @@ impl FlowControl {
     /// failed access point fill their queues one after another, and each would cost a wait of its own. A
     /// healthy consumer that was only idle lags until its next acknowledgement.
     #[cold]
-    pub(crate) fn give_up_on_stalled(&mut self, queues: &mut Queues, owners: Owners<'_>, now: Mono) {
+    pub(crate) fn give_up_on_stalled(&mut self, queues: &mut Queues, owners: QueueOwnerView<'_>, now: Mono) {
         for (_, queue) in queues.iter_mut() {
             if queue.messages() > 0 && queue.flow.is_stalled(now) && owners.has_client(queue) {
                 self.give_up(queue);
@@ -300,7 +302,7 @@ impl FlowControl {
     }
 
     /// Resumes the queue's paused publishers if its consumer has left or caught up.
-    fn review(&mut self, queue: &mut Queue, budget: &MemoryBudget, owners: Owners<'_>, now: Mono) {
+    fn review(&mut self, queue: &mut Queue, budget: &MemoryBudget, owners: QueueOwnerView<'_>, now: Mono) {
         if queue.flow.state != ConsumerState::Awaited {
             return;
         }
@@ -318,8 +320,14 @@ impl FlowControl {
     /// Pauses the publishers of a queue that is partly on disk if its consumer is faster than the disk, so
     /// that the consumer is soon served from memory again.
     #[inline(never)]
-    fn await_if_disk_bound(&mut self, key: QueueKey, queue: &mut Queue, owners: Owners<'_>, now: Mono) {
-        let is_waiting_for_disk = queue.cache_len() == 0 && owners.takes(queue, 0, self.inflight_bytes_max);
+    fn await_if_disk_bound(
+        &mut self,
+        key: QueueKey,
+        queue: &mut Queue,
+        owners: QueueOwnerView<'_>,
+        now: Mono,
+    ) {
+        let is_waiting_for_disk = queue.cache_len() == 0 && owners.takes(queue, 0, self.in_flight_bytes_max);
         let settled = queue.settled_bytes();
         // Lower the threshold for small caches, with which the disk serves less at a time.
         let enough = DISK_BOUND_BYTES.min(self.cache_bytes_max as u64 * DISK_BOUND_CACHES);
@@ -336,8 +344,9 @@ impl FlowControl {
     #[inline(never)]
     fn release_if_caught_up(&mut self, queue: &mut Queue, budget: &MemoryBudget, now: Mono) {
         let lags = queue.flow.state == ConsumerState::Lags;
-        let part = if lags { CAUGHT_UP_PART } else { 2 };
-        let is_behind = queue.is_spilled() || queue.cache_memory() > self.memory_share(queue, budget) / part;
+        let divisor = if lags { CAUGHT_UP_DIVISOR } else { 2 };
+        let is_behind =
+            queue.is_spilled() || queue.cache_memory() > self.memory_share(queue, budget) / divisor;
         // Require progress too: a stalled consumer's queue can be short because most of it is in flight.
         let has_recovered = queue.flow.is_backoff_over(now) && !queue.flow.is_stalled(now);
         if !is_behind && (!lags || has_recovered) {
@@ -349,7 +358,7 @@ impl FlowControl {
     /// The bytes of memory that the queue may fill before its publishers are paused. The amount shrinks as
     /// other queues grow.
     fn memory_share(&self, queue: &Queue, budget: &MemoryBudget) -> usize {
-        let share = budget.free(!queue.is_lasting()) / MEMORY_SHARE_PART;
+        let share = budget.free(!queue.is_persistent()) / MEMORY_SHARE_DIVISOR;
         // Cap the share at half of a configured cache size, so that publishers pause before that is reached.
         if self.cache_is_set { share.min(self.cache_bytes_max / 2) } else { share }
     }
@@ -376,7 +385,7 @@ impl FlowControl {
 }
 
 /// Whether publishers wait for the queue, and its consumer makes enough progress for that to continue.
-fn stays_awaited(key: QueueKey, queues: &mut Queues, owners: Owners<'_>, now: Mono) -> bool {
+fn stays_awaited(key: QueueKey, queues: &mut Queues, owners: QueueOwnerView<'_>, now: Mono) -> bool {
     // Look up another queue of the same publishers: a slow subscriber must not set the pace for a fast one.
     let other = queues[key].flow.clocks().other.and_then(|other| queues.current_mut(other));
     let others_are_idle = other.is_some_and(|other| other.messages() == 0 && owners.has_client(other));
@@ -396,13 +405,13 @@ mod tests {
     use crate::dispatch::queues::owners::fixture::Tables;
 
     /// A publisher has begun to wait, at the time 0, for a connected consumer with a backlog.
-    fn waiting() -> (FlowControl, Tables, [SessionKey; 2], Wait) {
+    fn waiting() -> (FlowControl, Tables, [SessionKey; 2], ConsumerWait) {
         let mut flow = FlowControl::new(&BrokerConfig::default());
         let mut tables = Tables::new();
         let (publisher, _) = tables.add("publisher", Overflow::Reject, 0);
         let (consumer, queue) = tables.add("consumer", Overflow::Reject, 1000);
         tables.connect(consumer);
-        let receivers = Receivers { behind: Some(queue), other: None };
+        let receivers = ReceivingQueues { behind: Some(queue), other: None };
         let wait = flow.wait_for(publisher, receivers, &mut tables.queues, Mono(0)).unwrap();
         (flow, tables, [publisher, consumer], wait)
     }
@@ -412,9 +421,9 @@ mod tests {
         flow: &mut FlowControl,
         tables: &mut Tables,
         publisher: SessionKey,
-        wait: Wait,
+        wait: ConsumerWait,
     ) -> Option<u64> {
-        let owners = Owners::new(&tables.sessions, &tables.groups);
+        let owners = QueueOwnerView::new(&tables.sessions, &tables.groups);
         (10..5000).step_by(10).find(|millis| {
             let now = Mono(millis * 1000);
             flow.check(&mut tables.queues, &MemoryBudget::new(1 << 20), owners, now);
@@ -440,7 +449,10 @@ mod tests {
     #[test]
     fn a_publisher_that_owes_acknowledgements_waits_briefly_and_is_then_exempt() {
         let (mut flow, mut tables, [publisher, _], wait) = waiting();
-        assert_eq!(wait_out(&mut flow, &mut tables, publisher, Wait { owes: true, ..wait }), Some(20));
+        assert_eq!(
+            wait_out(&mut flow, &mut tables, publisher, ConsumerWait { owes: true, ..wait }),
+            Some(20)
+        );
         assert!(flow.is_exempt(publisher, Mono(219_000)) && !flow.is_exempt(publisher, Mono(220_000)));
     }
 }

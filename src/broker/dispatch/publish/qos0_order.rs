@@ -9,9 +9,9 @@
 
 use tidegate_model::{DeliveryOptions, Message, Now, PublishOutcome, Qos, SessionKey};
 
-use super::Distributed;
-use super::backpressure::MayWait;
-use super::rejection::Rejection;
+use super::AcceptedPublish;
+use super::backpressure::WaitPolicy;
+use super::rejection::PublishRejection;
 use crate::dispatch::Dispatcher;
 use crate::journal::{CommitPoint, Journal};
 
@@ -22,7 +22,7 @@ const BEHIND_BYTES_MAX: usize = 1 << 20;
 /// Keeps a client's QoS 0 messages from overtaking those of its earlier transaction, which are sent only when
 /// that transaction is on disk.
 #[derive(Debug, Default)]
-pub(crate) struct PendingQos0 {
+pub(crate) struct Qos0Ordering {
     /// Each client with a committed transaction that is not on disk yet, and the disk write that its latest
     /// one waits for.
     list: Vec<(SessionKey, CommitPoint)>,
@@ -35,7 +35,7 @@ pub(crate) struct PendingQos0 {
     bytes: usize,
 }
 
-impl PendingQos0 {
+impl Qos0Ordering {
     /// The disk write that deliveries of the message being published must wait for, if any.
     #[inline]
     pub(crate) fn leaves_at(&self) -> Option<CommitPoint> {
@@ -44,7 +44,7 @@ impl PendingQos0 {
 
     /// Records that a QoS 0 delivery is delayed until a transaction is on disk, so that later ones are kept
     /// behind it.
-    pub(crate) fn note_delivery(&mut self) {
+    pub(crate) fn record_delivery(&mut self) {
         self.delivered = true;
     }
 
@@ -69,7 +69,7 @@ impl PendingQos0 {
 
     /// Whether the message has QoS 0, and so could overtake a transaction that still waits for the disk.
     #[inline]
-    fn concerns(&self, message: &Message) -> bool {
+    fn may_overtake(&self, message: &Message) -> bool {
         !self.list.is_empty() && message.qos() == Qos::AtMostOnce
     }
 
@@ -98,7 +98,7 @@ impl PendingQos0 {
 impl Dispatcher {
     /// Records that `client` has just committed a transaction, if that has caused QoS 0 deliveries which the
     /// client's next messages must not overtake.
-    pub(crate) fn note_commit(&mut self, client: Option<SessionKey>) {
+    pub(crate) fn on_transaction_commit(&mut self, client: Option<SessionKey>) {
         let order = &mut self.qos0_order;
         if std::mem::take(&mut order.delivered)
             && let Some(key) = client
@@ -111,9 +111,14 @@ impl Dispatcher {
     /// Whether the publisher must pause, because this QoS 0 message would overtake its transaction that is
     /// not on disk yet. `false` for a publisher that cannot wait.
     #[inline]
-    pub(crate) fn must_wait_for_commit(&self, key: SessionKey, message: &Message, may_wait: MayWait) -> bool {
-        self.qos0_order.concerns(message)
-            && may_wait != MayWait::No
+    pub(crate) fn must_wait_for_commit(
+        &self,
+        key: SessionKey,
+        message: &Message,
+        may_wait: WaitPolicy,
+    ) -> bool {
+        self.qos0_order.may_overtake(message)
+            && may_wait != WaitPolicy::No
             && self.qos0_order.durable_at(key).is_some()
     }
 
@@ -126,13 +131,13 @@ impl Dispatcher {
         topic: &str,
         key: SessionKey,
         now: Now,
-    ) -> Result<Distributed, Rejection> {
+    ) -> Result<AcceptedPublish, PublishRejection> {
         debug_assert!(
             self.qos0_order.leaves_at().is_none(),
             "I3: one message's delay does not pass to the next"
         );
         let origin = self.origin_of(key);
-        if !self.qos0_order.concerns(message) {
+        if !self.qos0_order.may_overtake(message) {
             return self.distribute(message, topic, origin, now);
         }
         self.qos0_order.start_message(key, message)?;
@@ -179,7 +184,7 @@ mod tests {
     #[test]
     fn messages_behind_a_commit_are_bounded_until_it_is_durable() {
         let key = Sessions::default().next_key();
-        let mut order = PendingQos0 { list: vec![(key, CommitPoint::PAST)], ..PendingQos0::default() };
+        let mut order = Qos0Ordering { list: vec![(key, CommitPoint::PAST)], ..Qos0Ordering::default() };
         let message = Message::new("t", &vec![0; BEHIND_BYTES_MAX / 2], MessageHead::default());
         assert_eq!(order.start_message(key, &message), Ok(()));
         assert!(order.leaves_at().is_some());
@@ -187,6 +192,6 @@ mod tests {
         assert_eq!(order.start_message(key, &message), Err(PublishOutcome::QuotaExceeded));
 
         assert!(order.forget_durable(&Journal::new(0, u64::MAX)));
-        assert!(!order.concerns(&message) && order.bytes == 0);
+        assert!(!order.may_overtake(&message) && order.bytes == 0);
     }
 }

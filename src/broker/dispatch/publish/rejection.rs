@@ -5,13 +5,13 @@
 
 use tidegate_model::{Overflow, PublishOutcome, QueueKey};
 
-use crate::demand::Claim;
-use crate::dispatch::space::Shortage;
+use crate::demand::DiskClaim;
+use crate::dispatch::space::DiskShortage;
 use crate::origin::NotRetained;
 
 /// Why nobody gets a message.
 #[derive(Debug)]
-pub(crate) enum Rejection {
+pub(crate) enum PublishRejection {
     /// These queues, at least one, have no room for the message.
     Queues(Vec<FullQueue>),
     /// The message's named queue cannot be created. It would have this overflow policy.
@@ -26,21 +26,21 @@ pub(crate) enum Rejection {
 pub(crate) struct FullQueue {
     pub(crate) key: QueueKey,
     /// What the message has asked for.
-    pub(crate) claim: Claim,
-    pub(crate) obstacle: Obstacle,
+    pub(crate) claim: DiskClaim,
+    pub(crate) obstacle: NoRoomCause,
 }
 
 /// What keeps a message out of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub(crate) enum NoRoomCause {
     /// The queue is at its limit.
     Limit,
     /// The message exceeds the queue's `bytes_max` by itself.
     Oversize,
-    Disk(Shortage),
+    Disk(DiskShortage),
 }
 
-impl Rejection {
+impl PublishRejection {
     /// Fails if any queue is `full`.
     #[inline]
     pub(crate) fn unless_empty(full: Vec<FullQueue>) -> Result<(), Self> {
@@ -56,7 +56,7 @@ impl Rejection {
     }
 }
 
-impl From<PublishOutcome> for Rejection {
+impl From<PublishOutcome> for PublishRejection {
     fn from(outcome: PublishOutcome) -> Self {
         Self::Other(outcome)
     }

@@ -14,9 +14,9 @@
 use tidegate_model::expected::MISSED_QUEUES_MAX;
 use tidegate_model::{Message, Now, QueueId, QueueKey, SharedSort};
 
-use super::Planned;
+use super::PlannedCopy;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::classes::Treatment;
+use crate::dispatch::classes::TopicStorage;
 use crate::journal::AckPolicy;
 use crate::origin::MessageOrigin;
 use crate::queue::QueueRef;
@@ -44,13 +44,13 @@ impl MissedQueue {
 impl Dispatcher {
     /// Whether the disk has room to retain a state. If it has, the caller must retain the state now.
     pub(crate) fn admit_retained_state(&mut self, message: &Message) -> bool {
-        let (routes, treatment) = self.route_state(message);
-        if treatment.in_memory || self.retained.get(message.topic()).is_some() {
+        let (routes, storage) = self.route_state(message);
+        if storage.in_memory || self.retained.get(message.topic()).is_some() {
             return true;
         }
 
-        let plan = self.plan_state(message, &routes, treatment);
-        let is_urgent = self.claim_of(message, treatment, MessageOrigin::State, &plan).is_urgent;
+        let plan = self.plan_state(message, &routes, storage);
+        let is_urgent = self.claim_of(message, storage, MessageOrigin::State, &plan).is_urgent;
         self.disk.admit_first_state(
             FIRST_STATE_SIZES * u64::from(message.size()),
             is_urgent,
@@ -66,14 +66,14 @@ impl Dispatcher {
 
         let retention = self.retain(message, rule_index, MessageOrigin::State, now);
         if retention.is_ok_and(|retention| !retention.lacks_room) && self.retained.has_bridges() {
-            self.note_retained(message, MessageOrigin::State, &[], now);
+            self.on_retained_queued(message, MessageOrigin::State, &[], now);
         }
     }
 
     /// Delivers a state, and retains it if it has RETAIN. Returns the queues that had no room for it.
     pub(crate) fn publish_state(&mut self, message: &Message, now: Now) -> Box<[MissedQueue]> {
-        let (routes, treatment) = self.route_state(message);
-        let plan = self.plan_state(message, &routes, treatment);
+        let (routes, storage) = self.route_state(message);
+        let plan = self.plan_state(message, &routes, storage);
         let before: Vec<_> = plan
             .iter()
             .map(|planned| (self.queues.reference(planned.queue), self.queues[planned.queue].tail()))
@@ -102,14 +102,14 @@ impl Dispatcher {
         missed: &[MissedQueue],
         now: Now,
     ) -> Box<[MissedQueue]> {
-        let (mut routes, treatment) = self.route_state(message);
+        let (mut routes, storage) = self.route_state(message);
         routes.retain(|route| {
-            let (_, key) = self.owners().queue_of(route.sink, treatment);
+            let (_, key) = self.owners().queue_of(route.sink, storage);
             let queue = self.queues.reference(key);
             missed.iter().any(|missed| missed.queue == queue) && !self.gets_resent_value(route.sink, message)
         });
 
-        let plan = self.plan_state(message, &routes, treatment);
+        let plan = self.plan_state(message, &routes, storage);
         let (full, mut with_room): (Vec<_>, Vec<_>) =
             plan.into_iter().partition(|planned| planned.verdict == OverflowOutcome::DropNew);
         if !with_room.is_empty() {
@@ -132,25 +132,31 @@ impl Dispatcher {
         self.queues.by_id().get(&id).map(|key| self.missed_queue(*key))
     }
 
-    fn route_state(&mut self, message: &Message) -> (Vec<Route>, Treatment) {
+    fn route_state(&mut self, message: &Message) -> (Vec<Route>, TopicStorage) {
         let (routes, rule_index) = self.router.route_and_rule(message.topic());
-        let treatment = self.classes.treatment(rule_index);
-        if treatment.in_memory {
+        let storage = self.classes.storage(rule_index);
+        if storage.in_memory {
             self.make_memory_queues(&routes);
         }
-        (routes.to_vec(), treatment)
+        (routes.to_vec(), storage)
     }
 
     /// The copies of a state that are for queues, each with whether it finds room.
-    fn plan_state(&self, message: &Message, routes: &[Route], treatment: Treatment) -> Vec<Planned> {
+    fn plan_state(&self, message: &Message, routes: &[Route], storage: TopicStorage) -> Vec<PlannedCopy> {
         let mut plan = Vec::new();
-        let result = self.plan_routes(routes, treatment, message, MessageOrigin::State, &mut plan);
+        let result = self.plan_routes(routes, storage, message, MessageOrigin::State, &mut plan);
         debug_assert!(result.is_ok(), "a state is never rejected");
         plan.retain(|planned| planned.queued);
         plan
     }
 
-    fn enqueue_late_state(&mut self, message: &Message, routes: &[Route], plan: &mut [Planned], now: Now) {
+    fn enqueue_late_state(
+        &mut self,
+        message: &Message,
+        routes: &[Route],
+        plan: &mut [PlannedCopy],
+        now: Now,
+    ) {
         // Give the copy a new ID, since an unpacker takes an old one for a duplicate.
         let with_id = self.ids.for_routes(message, routes, &self.sessions, &self.groups);
         let message = with_id.as_ref().unwrap_or(message);
@@ -162,7 +168,7 @@ impl Dispatcher {
 
         self.enqueue_planned(message, MessageOrigin::State, plan, AckPolicy::Sync);
         self.offer_planned(message, plan, now);
-        self.note_alarm(message, None, routes);
+        self.report_alarms(message, None, routes);
     }
 
     /// Whether `sink` is a bridge to which the retained sync resends the topic's value.
@@ -173,7 +179,7 @@ impl Dispatcher {
 
     fn missed_queue(&self, key: QueueKey) -> MissedQueue {
         let queue = &self.queues[key];
-        let persistent_id = if queue.is_lasting() { queue.id() } else { None };
+        let persistent_id = if queue.is_persistent() { queue.id() } else { None };
         MissedQueue { queue: self.queues.reference(key), persistent_id }
     }
 }

@@ -3,7 +3,7 @@
 use tidegate_model::{Message, Now, SessionKey};
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::classes::Treatment;
+use crate::dispatch::classes::TopicStorage;
 use crate::origin::MessageOrigin;
 use crate::router::Sink;
 use crate::topics::is_sys;
@@ -23,7 +23,10 @@ impl Dispatcher {
         let routes = self.router.route(message.topic());
         let mut plan = std::mem::take(&mut self.plan);
         // Plan the copies, which cannot fail: the message joins no queue, so none can reject it.
-        if self.plan_routes(&routes, Treatment::default(), message, MessageOrigin::Will, &mut plan).is_ok() {
+        if self
+            .plan_routes(&routes, TopicStorage::default(), message, MessageOrigin::Internal, &mut plan)
+            .is_ok()
+        {
             plan.retain(|planned| match planned.sink {
                 Sink::Session(key) => self.sessions[key].conn().is_some(),
                 Sink::Group(_) => true,

@@ -12,15 +12,15 @@
 //! rule or a full dead-letter queue, are not sent beyond the limit, but can keep their disk space until the
 //! next start.
 
+use tidegate_model::bridge::BRIDGE_PREFIX;
 use tidegate_model::limits::age::EXEMPT_FROM_AGE_MAX;
-use tidegate_model::link::LINK_PREFIX;
 use tidegate_model::{DeliveryOptions, Message, QueueKey, SessionKey, Wall};
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::classes::is_memory;
-use crate::queue::cache::Entry;
+use crate::dispatch::classes::is_memory_group;
+use crate::queue::cache::QueueEntry;
 use crate::queue::oldest::is_marked_as_copy;
-use crate::queue::{Owner, Queue};
+use crate::queue::{Queue, QueueOwner};
 use crate::session::Session;
 
 impl Dispatcher {
@@ -50,7 +50,7 @@ impl Dispatcher {
     }
 
     /// When a pass removes the waiting `entry` for its age. `None`: the queue has no age limit.
-    pub(super) fn age_deadline(&self, queue: &Queue, entry: &Entry, now: Wall) -> Option<Wall> {
+    pub(super) fn age_deadline(&self, queue: &Queue, entry: &QueueEntry, now: Wall) -> Option<Wall> {
         queue.age_secs_max()?;
         let mut since = entry.message.published();
         if let Some(session) = self.recipient_of_copy(queue, &entry.message, &entry.options) {
@@ -75,7 +75,7 @@ impl Dispatcher {
     /// few messages would make the whole backlog look as old as the outage.
     pub(crate) fn oldest_in_flight(&self, session: &Session, key: QueueKey) -> Option<Wall> {
         let queue = &self.queues[key];
-        let times = session.inflight().publication_times(key);
+        let times = session.in_flight().publication_times(key);
         if queue.age_secs_max().is_some() && self.offline_since(session).is_some() {
             return times.filter(|since| !queue.was_too_old_at_last_pass(*since, &self.calendar)).min();
         }
@@ -93,15 +93,15 @@ impl Dispatcher {
             return None;
         }
         let key = match queue.owner() {
-            Owner::Session(key) => key,
-            Owner::Group(group) if is_memory(&self.groups[group]) => {
+            QueueOwner::Session(key) => key,
+            QueueOwner::Group(group) if is_memory_group(&self.groups[group]) => {
                 self.groups[group].members().first()?.session
             }
-            Owner::Group(_) => return None,
+            QueueOwner::Group(_) => return None,
         };
 
         let session = &self.sessions[key];
-        let is_copy = if session.client_id().starts_with(LINK_PREFIX) {
+        let is_copy = if session.client_id().starts_with(BRIDGE_PREFIX) {
             is_marked_as_copy(options)
         } else {
             // Compare with the retained value: with Retain As Published, a publication counts as a copy until

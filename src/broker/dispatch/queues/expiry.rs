@@ -20,8 +20,8 @@ use tidegate_model::{Message, Mono, Now, QueueKey, Wall};
 
 use super::paging::loads::PageSize;
 use crate::dispatch::Dispatcher;
-use crate::queue::Load;
-use crate::queue::expiry::Pass;
+use crate::queue::PageLoadState;
+use crate::queue::expiry::ExpiryPass;
 
 /// The least time between two searches of one queue for expired messages. Each may cost a useless disk read.
 pub(crate) const PASS_MILLIS_MIN: u64 = 600_000;
@@ -40,7 +40,7 @@ const STEPPED_OVER_BYTES_MAX: u64 = 2 << 20;
 
 /// The facts that decide whether and when a queue is checked for expired messages.
 #[derive(Clone, Copy, Debug, Default)]
-struct Situation {
+struct ExpiryFactors {
     is_connected: bool,
     is_of_bridge: bool,
     /// Whether the queue is one of the largest on a disk that fills, and so is searched for expired messages
@@ -52,7 +52,7 @@ struct Situation {
     age_secs_max: Option<u32>,
 }
 
-impl Situation {
+impl ExpiryFactors {
     /// Whether deliveries to a consumer will find the expired messages soon enough, so that the queue needs
     /// no separate search.
     fn has_consumer(self) -> bool {
@@ -83,15 +83,15 @@ impl Situation {
     /// Whether a new message reschedules the queue's search for expired messages (`pass`) to the time `due`.
     /// Normally only a message that enters an empty queue does. In a bridge's queue any message may, since
     /// the first ones may be in flight throughout an outage.
-    fn replaces(self, pass: Pass, due: Mono, is_first: bool) -> bool {
+    fn replaces(self, pass: ExpiryPass, due: Mono, is_first: bool) -> bool {
         pass.is_later_than(due) && ((is_first && !self.has_consumer()) || self.is_of_bridge)
     }
 }
 
 impl Dispatcher {
-    fn situation(&self, key: QueueKey) -> Situation {
+    fn expiry_factors(&self, key: QueueKey) -> ExpiryFactors {
         let queue = &self.queues[key];
-        Situation {
+        ExpiryFactors {
             is_connected: self.owners().is_connected(queue),
             is_of_bridge: self.owners().is_bridge(queue) || self.owners().is_forwarded(queue),
             is_swept: self.disk.swept().contains(&key),
@@ -105,10 +105,10 @@ impl Dispatcher {
     #[inline(always)]
     pub(crate) fn schedule_expiry_pass(&mut self, key: QueueKey, message: &Message, now: Now) {
         if let Some(at) = message.expires() {
-            self.note_expiry(key, at, now);
+            self.plan_pass_by_expiry(key, at, now);
         }
         let queue = &self.queues[key];
-        if !queue.may_hold_expiring() {
+        if !queue.may_contain_expiring() {
             return;
         }
         if queue.age_secs_max().is_some() {
@@ -130,9 +130,9 @@ impl Dispatcher {
             return;
         }
 
-        let due = self.situation(key).due_by_age(at, now);
+        let due = self.expiry_factors(key).due_by_age(at, now);
         if queue.pass.is_later_than(due) {
-            self.timers.set_pass(key, &mut self.queues[key], Pass::Due(due));
+            self.timers.set_pass(key, &mut self.queues[key], ExpiryPass::Due(due));
         }
     }
 
@@ -143,38 +143,38 @@ impl Dispatcher {
         let queue = &mut self.queues[key];
         let due = now.mono.plus_millis(SHORT_PASS_MILLIS_MIN);
         if queue.pass.is_later_than(due) && queue.is_filling() {
-            self.timers.set_pass(key, queue, Pass::Due(due));
+            self.timers.set_pass(key, queue, ExpiryPass::Due(due));
         }
     }
 
     /// Schedules a search of the queue for expired messages, if a new message that expires at `at` needs one.
-    fn note_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
-        self.queues[key].note_expiring();
-        let situation = self.situation(key);
+    fn plan_pass_by_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
+        self.queues[key].record_expiring();
+        let factors = self.expiry_factors(key);
         let queue = &mut self.queues[key];
-        let due = situation.due(at, now);
-        if situation.replaces(queue.pass, due, queue.messages() == 1) {
-            self.timers.set_pass(key, queue, Pass::Due(due));
+        let due = factors.due(at, now);
+        if factors.replaces(queue.pass, due, queue.messages() == 1) {
+            self.timers.set_pass(key, queue, ExpiryPass::Due(due));
         }
     }
 
     /// Schedules a search for expired messages in a stored queue if it has no consumer any more, whose
     /// deliveries would find them.
-    pub(crate) fn note_absence(&mut self, key: QueueKey, now: Now) {
-        let situation = self.situation(key);
+    pub(crate) fn on_consumer_absent(&mut self, key: QueueKey, now: Now) {
+        let factors = self.expiry_factors(key);
         let queue = &mut self.queues[key];
-        let has_stored_messages = queue.messages() > 0 && queue.is_lasting();
-        let due = situation.due(now.wall, now);
-        if has_stored_messages && queue.pass.is_later_than(due) && !situation.has_consumer() {
-            self.timers.set_pass(key, queue, Pass::Due(due));
+        let has_stored_messages = queue.messages() > 0 && queue.is_persistent();
+        let due = factors.due(now.wall, now);
+        if has_stored_messages && queue.pass.is_later_than(due) && !factors.has_consumer() {
+            self.timers.set_pass(key, queue, ExpiryPass::Due(due));
         }
         self.hasten_pass_if_filling(key, now);
     }
 
     /// Begins to remove the expired messages at the front of the queue, unless such a pass is in progress.
     pub(crate) fn begin_pass(&mut self, key: QueueKey, now: Now) {
-        if self.queues.get(key).is_some_and(|queue| queue.pass != Pass::Reading) {
-            self.timers.set_pass(key, &mut self.queues[key], Pass::Reading);
+        if self.queues.get(key).is_some_and(|queue| queue.pass != ExpiryPass::Reading) {
+            self.timers.set_pass(key, &mut self.queues[key], ExpiryPass::Reading);
             self.continue_pass(key, now);
         }
     }
@@ -183,10 +183,10 @@ impl Dispatcher {
     /// needed. Stops at the first unexpired message, and schedules the next search for its expiry. With an
     /// [age limit](super::age_limit), it steps over a bridge's copies of retained messages.
     pub(crate) fn continue_pass(&mut self, key: QueueKey, now: Now) {
-        if self.queues[key].pass != Pass::Reading {
+        if self.queues[key].pass != ExpiryPass::Reading {
             return;
         }
-        let situation = self.situation(key);
+        let factors = self.expiry_factors(key);
         let page = PageSize::normal(&self.limits);
 
         let mut from = 0;
@@ -196,7 +196,7 @@ impl Dispatcher {
             let queue = &self.queues[key];
             let has_room = self.loads.has_spare_room(page, PASS_LOADS_MAX, &self.budget);
             match queue.next_waiting(from) {
-                _ if situation.has_consumer() => break None,
+                _ if factors.has_consumer() => break None,
                 Some(entry) if !self.sessions.may_drop(queue.owner(), entry.seq) => from = entry.seq + 1,
                 Some(entry) => {
                     let expires = entry.message.due(&self.calendar);
@@ -206,8 +206,8 @@ impl Dispatcher {
                         continue;
                     }
 
-                    let by_age = too_old_at.map(|at| situation.due_by_age(at, now));
-                    let due = Mono::earliest([expires.map(|at| situation.due(at, now)), by_age]);
+                    let by_age = too_old_at.map(|at| factors.due_by_age(at, now));
+                    let due = Mono::earliest([expires.map(|at| factors.due(at, now)), by_age]);
                     let outlasts_age_limit = too_old_at.is_some() && queue.is_copy_for_bridge(entry);
                     if !outlasts_age_limit || stepped_over_bytes >= STEPPED_OVER_BYTES_MAX {
                         break due;
@@ -218,24 +218,26 @@ impl Dispatcher {
                 }
                 None if !queue.is_spilled() => break None,
                 // Stop while the next page is being read from disk. This function is called again when it arrives.
-                None if matches!(queue.load(), Load::Asked { .. }) => return,
-                None if queue.load() == Load::Idle && has_room => return self.ask(key, page, None),
+                None if matches!(queue.load(), PageLoadState::Asked { .. }) => return,
+                None if queue.load() == PageLoadState::Idle && has_room => {
+                    return self.request_page(key, page, None);
+                }
                 None => break Some(retry_at(queue.serial(), now.mono)),
             }
         };
         let mut next = Mono::earliest([copies_due, rest_due]);
 
         // Plan another pass while deliveries are in flight: they grow old too, and may return to the queue.
-        if situation.age_secs_max.is_some() && self.queues[key].unsettled() > 0 {
-            next = Mono::earliest([next, Some(now.mono.plus_millis(situation.interval_millis()))]);
+        if factors.age_secs_max.is_some() && self.queues[key].unsettled() > 0 {
+            next = Mono::earliest([next, Some(now.mono.plus_millis(factors.interval_millis()))]);
         }
 
-        self.queues[key].note_pass_end(now.wall);
+        self.queues[key].record_pass_end(now.wall);
         // Evict the page that the pass has loaded, since an offline session has no use for it.
-        if !situation.is_connected && !situation.is_swept {
+        if !factors.is_connected && !factors.is_swept {
             self.queues[key].trim(0, &mut self.budget);
         }
-        self.timers.set_pass(key, &mut self.queues[key], next.map_or(Pass::None, Pass::Due));
+        self.timers.set_pass(key, &mut self.queues[key], next.map_or(ExpiryPass::None, ExpiryPass::Due));
     }
 }
 
@@ -252,30 +254,33 @@ mod tests {
 
     #[test]
     fn passes_are_rare_unless_the_queue_is_a_bridges_or_the_disk_fills() {
-        let offline = Situation::default();
+        let offline = ExpiryFactors::default();
         let now = Now::default();
-        let due = |situation: Situation, millis| {
-            situation.due(Wall(now.wall.0 + millis), now).millis_since(now.mono)
+        let due = |expiry_factors: ExpiryFactors, millis| {
+            expiry_factors.due(Wall(now.wall.0 + millis), now).millis_since(now.mono)
         };
         assert_eq!(
             [due(offline, 5), due(offline, 2 * PASS_MILLIS_MIN)],
             [PASS_MILLIS_MIN, 2 * PASS_MILLIS_MIN]
         );
-        assert_eq!(due(Situation { is_of_bridge: true, ..offline }, 5), SHORT_PASS_MILLIS_MIN);
-        assert_eq!(due(Situation { is_short_of_disk: true, ..offline }, 5), SHORT_PASS_MILLIS_MIN);
+        assert_eq!(due(ExpiryFactors { is_of_bridge: true, ..offline }, 5), SHORT_PASS_MILLIS_MIN);
+        assert_eq!(due(ExpiryFactors { is_short_of_disk: true, ..offline }, 5), SHORT_PASS_MILLIS_MIN);
     }
 
     #[test]
     fn only_the_first_message_plans_a_pass_but_each_one_of_a_bridge() {
-        let offline = Situation::default();
-        let online = Situation { is_connected: true, ..offline };
-        let bridge = Situation { is_of_bridge: true, ..online };
+        let offline = ExpiryFactors::default();
+        let online = ExpiryFactors { is_connected: true, ..offline };
+        let bridge = ExpiryFactors { is_of_bridge: true, ..online };
         let plans = |pass, is_first| [offline, online, bridge].map(|of| of.replaces(pass, Mono(5), is_first));
         assert_eq!(
-            [plans(Pass::None, true), plans(Pass::None, false)],
+            [plans(ExpiryPass::None, true), plans(ExpiryPass::None, false)],
             [[true, false, true], [false, false, true]]
         );
-        assert_eq!(plans(Pass::Due(Mono(6)), false), [false, false, true]);
-        assert_eq!([plans(Pass::Due(Mono(5)), false), plans(Pass::Reading, true)], [[false; 3]; 2]);
+        assert_eq!(plans(ExpiryPass::Due(Mono(6)), false), [false, false, true]);
+        assert_eq!(
+            [plans(ExpiryPass::Due(Mono(5)), false), plans(ExpiryPass::Reading, true)],
+            [[false; 3]; 2]
+        );
     }
 }

@@ -7,15 +7,15 @@
 //! its own copy there. Further queues, and shared subscriptions, go through the write-ahead log, and recovery
 //! deletes them.
 
-use tidegate_model::storage::Targets;
+use tidegate_model::storage::EnqueueTargets;
 use tidegate_model::{DeliveryId, QueueKey, Seq, SessionKey};
 
 use crate::dispatch::Dispatcher;
-use crate::queue::cache::Entry;
+use crate::queue::cache::QueueEntry;
 use crate::queue::table::Queues;
-use crate::queue::{Owner, Queue, QueueRef};
+use crate::queue::{Queue, QueueOwner, QueueRef};
 use crate::session::table::Sessions;
-use crate::session::transaction::Action;
+use crate::session::transaction::PendingAction;
 
 /// The most queues at a time in the scratch file: the temporary file for clean sessions that outgrow memory.
 /// Each queue has its own copy of a message there.
@@ -50,13 +50,13 @@ impl Dispatcher {
         for (at, mut entry) in all.into_iter().enumerate() {
             let old = std::mem::replace(&mut entry.seq, at as Seq + 1);
             let target = self.journal.target(id, entry.seq, &entry.options);
-            self.journal.enqueue(entry.message.clone(), Targets::from_elem(target, 1));
-            let holder =
+            self.journal.enqueue(entry.message.clone(), EnqueueTargets::from_elem(target, 1));
+            let delivery_in_flight =
                 returnable.binary_search_by_key(&old, |(seq, ..)| *seq).ok().map(|at| returnable[at]);
-            if let Some((_, session, delivery)) = holder {
+            if let Some((_, session, delivery)) = delivery_in_flight {
                 renumbered.push((session, delivery, old, entry.seq));
             }
-            queue.readmit(entry, holder.is_some(), self.journal.commit_point(), &mut self.budget);
+            queue.readmit(entry, delivery_in_flight.is_some(), self.journal.commit_point(), &mut self.budget);
         }
         renumber(&mut self.sessions, queue_ref, renumbered);
         self.place_queue(key);
@@ -77,7 +77,7 @@ impl Dispatcher {
 /// queues are there. For many queues the write-ahead log is cheaper, since they share one copy of a message
 /// in it.
 fn may_use_scratch_file(queues: &Queues, key: QueueKey) -> bool {
-    let is_own = |queue: &Queue| matches!(queue.owner(), Owner::Session(_));
+    let is_own = |queue: &Queue| matches!(queue.owner(), QueueOwner::Session(_));
     let others = queues.iter().filter(|(_, queue)| queue.is_scratch() && is_own(queue));
     is_own(&queues[key]) && others.count() < SCRATCH_FILE_QUEUES_MAX
 }
@@ -90,14 +90,14 @@ fn may_use_scratch_file(queues: &Queues, key: QueueKey) -> bool {
 fn deliveries_in_flight(
     sessions: &Sessions,
     queue_ref: QueueRef,
-    owner: Owner,
-) -> (Vec<InFlight>, Vec<Entry>, Vec<Renumbered>) {
-    let may_hold = |key| matches!(owner, Owner::Group(_)) || owner == Owner::Session(key);
+    owner: QueueOwner,
+) -> (Vec<InFlight>, Vec<QueueEntry>, Vec<Renumbered>) {
+    let may_consume = |key| matches!(owner, QueueOwner::Group(_)) || owner == QueueOwner::Session(key);
     let mut returnable = Vec::<InFlight>::new();
     let mut entries = Vec::new();
     let mut not_stored = Vec::new();
-    for (session_key, session) in sessions.iter().filter(|(key, _)| may_hold(*key)) {
-        for slot in session.inflight().iter().filter(|slot| slot.queue == queue_ref) {
+    for (session_key, session) in sessions.iter().filter(|(key, _)| may_consume(*key)) {
+        for slot in session.in_flight().iter().filter(|slot| slot.queue == queue_ref) {
             let Some(kept) = &slot.redelivery_copy else {
                 not_stored.push((session_key, slot.id, slot.seq, 0));
                 continue;
@@ -105,7 +105,7 @@ fn deliveries_in_flight(
             returnable.push((slot.seq, session_key, slot.id));
             let message = kept.message.clone();
             let options = kept.options.clone();
-            entries.push(Entry { seq: slot.seq, message, options });
+            entries.push(QueueEntry { seq: slot.seq, message, options });
         }
     }
     returnable.sort_unstable();
@@ -123,10 +123,10 @@ fn renumber(sessions: &mut Sessions, queue_ref: QueueRef, mut renumbered: Vec<Re
     for (own, session) in sessions {
         let transactions = session.transactions_mut();
         for action in transactions.flat_map(|transaction| transaction.actions.iter_mut()) {
-            let Action::Settle { of, delivery, queue, seq, .. } = action else { continue };
-            let holder = of.map_or(Some(own), |conn| conns.get(&conn).copied());
+            let PendingAction::Settle { of, delivery, queue, seq, .. } = action else { continue };
+            let session_key = of.map_or(Some(own), |conn| conns.get(&conn).copied());
             let compare = |&(session, id, old, _): &Renumbered| {
-                (Some(session), id, old).cmp(&(holder, *delivery, *seq))
+                (Some(session), id, old).cmp(&(session_key, *delivery, *seq))
             };
             if *queue == queue_ref
                 && let Ok(at) = renumbered.binary_search_by(compare)

@@ -9,18 +9,18 @@
 //! dead-letters/ queue u32 BE -> 1 | confirmed_below | expendable_bytes | unconfirmed_bytes, as varints
 //! ```
 //!
-//! Bound: one entry and one row of [`Space::Broker`] for each dead-letter queue.
+//! Bound: one entry and one row of [`RowSpace::Broker`] for each dead-letter queue.
 
 use std::collections::BTreeMap;
 
 use tidegate_model::limits::DURABLE_SUBSCRIPTION_PREFIX;
 use tidegate_model::message::dead_letter::{ORIGIN, REASON};
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{Message, QueueId, Seq};
 
-use crate::dispatch::named::dead_letters::{Reason, property};
+use crate::dispatch::named::dead_letters::{DeadLetterReason, property};
 use crate::journal::Journal;
 use crate::queue::Queue;
 use crate::queue::group::table::Groups;
@@ -39,7 +39,7 @@ pub(crate) enum RejectedBy {
 
 /// What is known of the messages in each dead-letter queue.
 #[derive(Debug, Default)]
-pub(super) struct DeadLetters {
+pub(super) struct DeadLetterTallies {
     tallies: BTreeMap<QueueId, Tally>,
     has_unconfirmed: bool,
     is_mosquitto_conf: bool,
@@ -60,7 +60,7 @@ impl RejectedBy {
     /// `None`: the dead letter is a failed job, a dead pack, or something else that is never dropped.
     pub(super) fn of(letter: &Message, groups: &Groups) -> Option<Self> {
         let reason = property(letter, REASON)?;
-        if reason == Reason::Poison.text() {
+        if reason == DeadLetterReason::Poison.text() {
             return Some(Self::CentralBroker);
         }
 
@@ -69,12 +69,12 @@ impl RejectedBy {
             origin.starts_with(DURABLE_SUBSCRIPTION_PREFIX)
                 && !groups.by_name().contains_key(&*format!("{QUEUE_PREFIX}{origin}"))
         };
-        (reason == Reason::Topic.text() || property(letter, ORIGIN).is_some_and(is_subscription))
+        (reason == DeadLetterReason::Topic.text() || property(letter, ORIGIN).is_some_and(is_subscription))
             .then_some(Self::Site)
     }
 }
 
-impl DeadLetters {
+impl DeadLetterTallies {
     pub(super) fn new(is_mosquitto_conf: bool) -> Self {
         Self { is_mosquitto_conf, ..Self::default() }
     }
@@ -173,16 +173,16 @@ impl DeadLetters {
     /// Forgets a queue that is removed.
     pub(super) fn forget(&mut self, id: QueueId, journal: &mut Journal) {
         if self.tallies.remove(&id).is_some() {
-            journal.delete(Space::Broker, row_key(id));
+            journal.delete(RowSpace::Broker, row_key(id));
         }
     }
 
-    /// Restores a row of [`Space::Broker`]. Ignores other kinds of rows, and rows of a newer version.
+    /// Restores a row of [`RowSpace::Broker`]. Ignores other kinds of rows, and rows of a newer version.
     pub(super) fn restore(&mut self, key: &[u8], value: &[u8], queues: &Queues, journal: &mut Journal) {
         let Some(id) = key.strip_prefix(ROW_PREFIX).and_then(|id| id.try_into().ok()) else { return };
         let id = QueueId(u32::from_be_bytes(id));
         let Some(&queue) = queues.by_id().get(&id) else {
-            return journal.delete_leftover(Space::Broker, key.into());
+            return journal.delete_leftover(RowSpace::Broker, key.into());
         };
         let Some(mut tally) = Tally::decode(value) else { return };
 
@@ -214,7 +214,7 @@ impl Tally {
         for number in [self.confirmed_below, self.expendable_bytes, self.unconfirmed_bytes] {
             put_varint(&mut value, number);
         }
-        journal.put(Space::Broker, row_key(id), value.into());
+        journal.put(RowSpace::Broker, row_key(id), value.into());
     }
 
     fn decode(value: &[u8]) -> Option<Self> {

@@ -6,56 +6,56 @@ use std::collections::BTreeMap;
 
 use tidegate_model::QueueId;
 use tidegate_model::storage::disk_bytes;
-use tidegate_model::storage::footprint::Footprint;
+use tidegate_model::storage::footprint::QueueFootprint;
 
 use crate::queue::Queue;
 
 /// The store's last measurement.
 #[derive(Debug, Default)]
-pub(super) struct Footprints(BTreeMap<QueueId, Footprint>);
+pub(super) struct QueueFootprints(BTreeMap<QueueId, QueueFootprint>);
 
 /// The disk space of some messages of one queue.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Holding {
+pub(super) struct QueueDiskUsage {
     own_bytes: u64,
     shared_bytes: u64,
-    /// See [`Footprint::last_shared_block`].
+    /// See [`QueueFootprint::last_shared_block`].
     last_shared_block: Option<u64>,
 }
 
 /// The disk space of several queues, in which a message that they share counts once.
 #[derive(Debug, Default)]
-pub(super) struct JointHolding {
+pub(super) struct JointDiskUsage {
     own_bytes: u64,
     /// For each set of queues that collect the same messages, the most that one of them holds.
     shared_bytes: BTreeMap<Option<u64>, u64>,
 }
 
-impl Footprints {
-    pub(super) fn new(measured: &[Footprint]) -> Self {
+impl QueueFootprints {
+    pub(super) fn new(measured: &[QueueFootprint]) -> Self {
         Self(measured.iter().map(|footprint| (footprint.queue, *footprint)).collect())
     }
 
     /// The disk space of all messages of the queue.
-    pub(super) fn of(&self, queue: &Queue) -> Holding {
+    pub(super) fn of(&self, queue: &Queue) -> QueueDiskUsage {
         let measured = queue.id().and_then(|id| self.0.get(&id)).copied().unwrap_or_default();
-        let Footprint { message_bytes, own_bytes, shared_bytes, last_shared_block, .. } = measured;
-        let mut holding =
-            Holding { own_bytes, shared_bytes, last_shared_block }.part(queue.bytes(), message_bytes);
+        let QueueFootprint { message_bytes, own_bytes, shared_bytes, last_shared_block, .. } = measured;
+        let mut usage =
+            QueueDiskUsage { own_bytes, shared_bytes, last_shared_block }.part(queue.bytes(), message_bytes);
 
         // Count newer messages as if they did not compress, and as shared if most of the older ones are.
         let size = u32::try_from(queue.bytes().div_ceil(queue.messages().max(1))).unwrap_or(u32::MAX);
         let new_bytes = scale(queue.bytes().saturating_sub(message_bytes), disk_bytes(size), size.into());
-        if holding.shared_set().is_some() {
-            holding.shared_bytes += new_bytes;
+        if usage.shared_set().is_some() {
+            usage.shared_bytes += new_bytes;
         } else {
-            holding.own_bytes += new_bytes;
+            usage.own_bytes += new_bytes;
         }
-        holding
+        usage
     }
 }
 
-impl Holding {
+impl QueueDiskUsage {
     pub(super) fn bytes(self) -> u64 {
         self.own_bytes + self.shared_bytes
     }
@@ -76,11 +76,11 @@ impl Holding {
     }
 }
 
-impl JointHolding {
-    pub(super) fn add(&mut self, holding: Holding) {
-        self.own_bytes += holding.own_bytes;
-        let shared_bytes = self.shared_bytes.entry(holding.last_shared_block).or_default();
-        *shared_bytes = holding.shared_bytes.max(*shared_bytes);
+impl JointDiskUsage {
+    pub(super) fn add(&mut self, usage: QueueDiskUsage) {
+        self.own_bytes += usage.own_bytes;
+        let shared_bytes = self.shared_bytes.entry(usage.last_shared_block).or_default();
+        *shared_bytes = usage.shared_bytes.max(*shared_bytes);
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -15,14 +15,14 @@ const ROOM_WAIT: Duration = Duration::from_secs(10);
 /// The waiting messages of all bridges, in the order of their rejection.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingRejections {
-    all: VecDeque<Rejected>,
+    all: VecDeque<RejectedDelivery>,
     /// Since when no dead letter has found room.
     since: Option<Mono>,
 }
 
 /// A message in flight that a central broker has rejected.
 #[derive(Debug)]
-pub(crate) struct Rejected {
+pub(crate) struct RejectedDelivery {
     pub(crate) session: SessionKey,
     pub(crate) conn: Option<ConnId>,
     pub(crate) id: DeliveryId,
@@ -43,19 +43,19 @@ impl WaitingRejections {
         self.all.is_empty()
     }
 
-    pub(crate) fn push(&mut self, rejected: Rejected) {
+    pub(crate) fn push(&mut self, rejected: RejectedDelivery) {
         if self.all.is_empty() {
             self.since = None;
         }
         self.all.push_back(rejected);
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Rejected> {
+    pub(crate) fn pop(&mut self) -> Option<RejectedDelivery> {
         self.all.pop_front()
     }
 
     /// Returns the message of the last [`pop`](Self::pop), which goes on waiting.
-    pub(crate) fn put_back(&mut self, rejected: Rejected) {
+    pub(crate) fn put_back(&mut self, rejected: RejectedDelivery) {
         self.all.push_front(rejected);
     }
 

@@ -6,14 +6,14 @@ mod selectors;
 
 use tidegate_model::api::{SubscribeFilter, SubscribeOutcome};
 use tidegate_model::memory::heap_bytes;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::topic::{self, Filter};
 use tidegate_model::{GroupKey, Now, SessionKey, SubscribeOptions};
 
 use super::Dispatcher;
 use crate::queue::group::Member;
 use crate::queue::group::table::group_bytes;
-use crate::queue::group::unused::QueueHolds;
+use crate::queue::group::unused::QueuePins;
 use crate::router::Sink;
 use crate::session::Subscription;
 use crate::session::rows::numbered_key;
@@ -96,8 +96,8 @@ impl Dispatcher {
         if self.has_room_to_subscribe(filter, bytes) {
             return true;
         }
-        let mut own_queue = QueueHolds::default();
-        self.groups.hold(filter, &mut own_queue);
+        let mut own_queue = QueuePins::default();
+        self.groups.pin(filter, &mut own_queue);
         self.delete_empty_queues_until(|dispatcher| dispatcher.has_room_to_subscribe(filter, bytes))
     }
 
@@ -105,8 +105,8 @@ impl Dispatcher {
     /// its nodes in the router.
     pub(super) fn has_room_to_subscribe(&self, filter: &str, bytes: usize) -> bool {
         // Keep a reserve of this memory for new named queues, above all the one for dead letters.
-        const RESERVE_PART: usize = 16;
-        self.pools.subscriptions.has_room_above(bytes + self.router.growth(filter), RESERVE_PART)
+        const RESERVE_DIVISOR: usize = 16;
+        self.pools.subscriptions.has_room_above(bytes + self.router.growth(filter), RESERVE_DIVISOR)
     }
 
     /// Enters a subscription into the session and the router. Returns its group, if it has one.
@@ -153,12 +153,12 @@ impl Dispatcher {
             self.subscription_bytes.release(FIRST_SUBSCRIPTION_BYTES);
         }
         if let Some(number) = session.number() {
-            self.journal.delete(Space::Subscription, numbered_key(number, text.as_bytes()));
+            self.journal.delete(RowSpace::Subscription, numbered_key(number, text.as_bytes()));
         }
         match subscription.group {
             Some(group) => {
                 if self.groups[group].ends_with_next_member() {
-                    self.note_queue_end(self.groups[group].queue());
+                    self.record_queue_end(self.groups[group].queue());
                 }
                 // Leave a named queue only with the last subscription to it: a session may use several filters.
                 let mut others = self.sessions[key].subscriptions().values();
@@ -193,7 +193,7 @@ impl Dispatcher {
                 self.router.unsubscribe(&filter, Sink::Session(key));
             }
             if let Some(number) = number {
-                self.journal.delete_leftover(Space::Subscription, numbered_key(number, filter.as_bytes()));
+                self.journal.delete_leftover(RowSpace::Subscription, numbered_key(number, filter.as_bytes()));
             }
         }
     }

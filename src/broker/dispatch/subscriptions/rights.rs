@@ -6,17 +6,17 @@ use tidegate_model::status::UndeliveredCause;
 use tidegate_model::topic::Filter;
 use tidegate_model::{Message, Now, SessionKey, SharedSort};
 
-use super::access::Access;
+use super::access::AccessControl;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::classes::is_memory;
-use crate::queue::Discard;
+use crate::dispatch::classes::is_memory_group;
+use crate::queue::DiscardCause;
 
 impl Dispatcher {
     /// Puts new access rules into force, and recomputes the rights of every session.
     pub(crate) fn set_access(&mut self, rules: AccessRules) {
         // Compare the ACLs once, and not for each session, since that reads every rule.
         let is_same_acl = self.access.rules().rules == rules.rules;
-        self.access = Access::new(rules);
+        self.access = AccessControl::new(rules);
         let keys: Vec<SessionKey> = self.sessions.iter().map(|(key, _)| key).collect();
         for key in keys {
             if is_same_acl && self.sessions[key].keep_rights(self.access.rules().rules.as_ref()) {
@@ -35,7 +35,7 @@ impl Dispatcher {
         groups.shared_sort();
         groups.dedup();
         for group in groups {
-            if is_memory(&self.groups[group]) {
+            if is_memory_group(&self.groups[group]) {
                 self.pump_memory(group, now);
             } else {
                 self.pump_group(group, now);
@@ -97,10 +97,10 @@ impl Dispatcher {
         let session = &mut self.sessions[key];
         let own = session.queue();
         let queue = &mut self.queues[own];
-        let Some(entry) = queue.discard(&mut self.budget, Discard::Denied, |_| true) else { return };
+        let Some(entry) = queue.discard(&mut self.budget, DiscardCause::Denied, |_| true) else { return };
         session.cancel_resend(entry.seq, &mut self.journal);
         self.stats.dropped_denied += 1;
         queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
-        self.note_undelivered(own, UndeliveredCause::Denied, 1);
+        self.record_undelivered(own, UndeliveredCause::Denied, 1);
     }
 }

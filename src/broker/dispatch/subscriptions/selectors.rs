@@ -3,13 +3,13 @@
 //!
 //! A selector applies until the next one, also while the client is offline. What is stored already stays, and
 //! is compared with the current selector at its delivery. That of a durable subscription is a row of
-//! [`Space::Broker`]. Bound: selectors count as memory of subscriptions; where there is none left, everything
+//! [`RowSpace::Broker`]. Bound: selectors count as memory of subscriptions; where there is none left, everything
 //! is stored.
 
 use std::sync::Arc;
 
 use tidegate_model::selector::Selector;
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{QueueId, SessionKey};
 
 use crate::dispatch::Dispatcher;
@@ -35,11 +35,11 @@ impl Dispatcher {
         if let Some(number) = session.number() {
             match &selector {
                 Some(selector) => {
-                    self.journal.put(Space::Broker, key_of(number), selector.text().as_bytes().into());
+                    self.journal.put(RowSpace::Broker, key_of(number), selector.text().as_bytes().into());
                 }
-                None => self.journal.delete(Space::Broker, key_of(number)),
+                None => self.journal.delete(RowSpace::Broker, key_of(number)),
             }
-            session.delay_subscribe_answer(self.journal.commit_point());
+            session.delay_subscribe_ack(self.journal.commit_point());
         }
         self.subscription_bytes.add(selector.as_ref().map_or(0, |selector| selector.memory()));
         self.subscription_bytes.release(before);
@@ -63,7 +63,7 @@ impl Dispatcher {
                 self.sessions[key].select(selector);
             }
             // Delete the row, which has outlived its session.
-            None => self.journal.delete(Space::Broker, row.into()),
+            None => self.journal.delete(RowSpace::Broker, row.into()),
         }
         Some(())
     }
@@ -75,7 +75,7 @@ impl Dispatcher {
         if session.select(None).is_some()
             && let Some(number) = session.number()
         {
-            self.journal.delete(Space::Broker, key_of(number));
+            self.journal.delete(RowSpace::Broker, key_of(number));
         }
     }
 }

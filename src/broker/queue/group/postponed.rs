@@ -9,7 +9,7 @@ use tidegate_model::Seq;
 
 use super::Group;
 use crate::queue::Queue;
-use crate::queue::cache::Entry;
+use crate::queue::cache::QueueEntry;
 
 /// Exists only while a job is postponed.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ impl Group {
     }
 
     /// The first job in memory behind those that were [skipped](Self::skip_postponed).
-    pub(crate) fn next_for_bridges<'a>(&self, queue: &'a Queue) -> Option<&'a Entry> {
+    pub(crate) fn next_for_bridges<'a>(&self, queue: &'a Queue) -> Option<&'a QueueEntry> {
         queue.next_waiting(self.postponed.as_ref().map_or(0, |postponed| postponed.search_from))
     }
 

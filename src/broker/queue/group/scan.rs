@@ -11,18 +11,18 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use tidegate_model::message::fields::Dated;
-use tidegate_model::message::probe::Probe;
+use tidegate_model::message::fields::DatedMessage;
+use tidegate_model::message::skip_condition::SkipCondition;
 use tidegate_model::{Seq, Wall};
 
-use super::{Conditions, Consumer, Group, Member};
-use crate::queue::cache::Entry;
-use crate::queue::{Load, Queue};
+use super::{Consumer, DeliveryConditions, Group, Member};
+use crate::queue::cache::QueueEntry;
+use crate::queue::{PageLoadState, Queue};
 use crate::session::Session;
 
 /// What a scanner does with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ScanAction {
     Skip,
     /// The scanner has no room or has reached its end, and stays in front of the message.
     Stop,
@@ -31,28 +31,28 @@ pub(crate) enum Step {
 }
 
 /// A page that scanners need: its first sequence number, and an optional filter for the store.
-pub(crate) type ScanPage = (Seq, Option<Arc<Probe>>);
+pub(crate) type ScanPage = (Seq, Option<Arc<SkipCondition>>);
 
 impl Consumer {
     /// Everything below this number is scanned, or is in memory.
     fn scanned_to(&self) -> Seq {
-        self.scan.max(self.probe)
+        self.scan.max(self.store_scan)
     }
 
     /// Records that the messages beyond the cache have been scanned up to `to`.
     fn advance(&mut self, to: Seq) {
-        self.probe = self.probe.max(to);
+        self.store_scan = self.store_scan.max(to);
         if self.browse.is_some() {
             self.scan = self.scan.max(to);
         }
     }
 
-    fn can_receive(&self, session: &Session, size: u32, conditions: Conditions<'_>) -> bool {
+    fn can_receive(&self, session: &Session, size: u32, conditions: DeliveryConditions<'_>) -> bool {
         match self.browse {
             Some(_) => self.active && session.ready().is_some(),
             None if conditions.is_paused => false,
             None => {
-                self.has_room(size, conditions.budget) && session.takes(size, conditions.inflight_bytes_max)
+                self.has_room(size, conditions.budget) && session.takes(size, conditions.in_flight_bytes_max)
             }
         }
     }
@@ -82,35 +82,41 @@ impl Group {
         self.members[at].consumer.as_mut().expect("only consumers scan")
     }
 
-    fn step(&self, at: usize, entry: &Entry, conditions: Conditions<'_>, now: Wall) -> Step {
+    fn step(
+        &self,
+        at: usize,
+        entry: &QueueEntry,
+        conditions: DeliveryConditions<'_>,
+        now: Wall,
+    ) -> ScanAction {
         let scanner = self.scanner(at);
-        let message = Dated(&entry.message, conditions.calendar);
+        let message = DatedMessage(&entry.message, conditions.calendar);
         if scanner.browse.is_some_and(|end| entry.seq >= end) {
-            return Step::Stop;
+            return ScanAction::Stop;
         }
         let age_secs_max = self.def().and_then(|def| def.limits.age_secs_max);
         let age_secs = || conditions.calendar.age_millis(entry.message.published(), now) / 1000;
         let is_too_old = age_secs_max.is_some_and(|max| age_secs() >= u64::from(max));
         if is_too_old || entry.message.is_expired(conditions.calendar, now) {
-            return Step::Skip;
+            return ScanAction::Skip;
         }
         if let Some(selector) = &scanner.selector
             && !selector.wants(message, self.returns(entry.seq))
         {
-            return Step::Skip;
+            return ScanAction::Skip;
         }
         let session = &conditions.sessions[self.members[at].session];
         if !self.can_receive(at, entry.message.size(), conditions) {
-            Step::Stop
+            ScanAction::Stop
         } else if session.may_read_from_queue(&self.filter, entry.message.topic()) {
-            Step::Deliver
+            ScanAction::Deliver
         } else {
-            Step::Skip
+            ScanAction::Skip
         }
     }
 
     /// Whether the scanner `at` has room for a message of `size` bytes, and may still read the queue.
-    fn can_receive(&self, at: usize, size: u32, conditions: Conditions<'_>) -> bool {
+    fn can_receive(&self, at: usize, size: u32, conditions: DeliveryConditions<'_>) -> bool {
         let session = &conditions.sessions[self.members[at].session];
         self.scanner(at).can_receive(session, size, conditions)
             && session.may_read_from_queue(&self.filter, &self.filter)
@@ -121,17 +127,17 @@ impl Group {
         &mut self,
         at: usize,
         queue: &Queue,
-        conditions: Conditions<'_>,
+        conditions: DeliveryConditions<'_>,
         now: Wall,
-    ) -> Option<Entry> {
+    ) -> Option<QueueEntry> {
         loop {
             let entry = queue.next_waiting(self.scanner(at).scan)?;
             let step = self.step(at, entry, conditions, now);
-            if step == Step::Stop {
+            if step == ScanAction::Stop {
                 return None;
             }
             self.scanner_mut(at).scan = entry.seq + 1;
-            if step == Step::Deliver {
+            if step == ScanAction::Deliver {
                 return Some(entry.clone());
             }
         }
@@ -151,8 +157,12 @@ impl Group {
     }
 
     /// The page beyond the cache for the scanner that is furthest behind, of those that can receive.
-    pub(crate) fn page_to_scan(&mut self, queue: &Queue, conditions: Conditions<'_>) -> Option<ScanPage> {
-        if !self.has_scanners() || !queue.is_spilled() || queue.load() != Load::Idle {
+    pub(crate) fn page_to_scan(
+        &mut self,
+        queue: &Queue,
+        conditions: DeliveryConditions<'_>,
+    ) -> Option<ScanPage> {
+        if !self.has_scanners() || !queue.is_spilled() || queue.load() != PageLoadState::Idle {
             return None;
         }
         let scanners = self.scanners();
@@ -164,17 +174,19 @@ impl Group {
             (has_more && has_seen_cache && self.can_receive(at, 0, conditions)).then_some(from)
         };
         let from = scanners.iter().filter_map(start).min()?;
-        let mut probes = Vec::with_capacity(scanners.len());
+        let mut skip_conditions = Vec::with_capacity(scanners.len());
         for at in scanners {
             let scanner = self.scanner_mut(at);
             scanner.is_asked_for = !scanner.browsed;
             if scanner.is_asked_for {
-                let probe = scanner.selector.as_ref().and_then(|selector| selector.probe());
-                probes.push(probe.filter(|probe| probe.holds_with(conditions.calendar)));
+                let skip_condition = scanner.selector.as_ref().and_then(|selector| selector.skip_condition());
+                skip_conditions.push(
+                    skip_condition.filter(|skip_condition| skip_condition.is_valid_with(conditions.calendar)),
+                );
             }
         }
-        let probes: Option<Vec<Probe>> = probes.into_iter().collect();
-        Some((from, probes.and_then(Probe::any_of).map(Arc::new)))
+        let skip_conditions: Option<Vec<SkipCondition>> = skip_conditions.into_iter().collect();
+        Some((from, skip_conditions.and_then(SkipCondition::any_of).map(Arc::new)))
     }
 
     /// The scanners that continue in the page of `queue` which covers `range`.
@@ -195,15 +207,15 @@ impl Group {
     pub(crate) fn scan_stored(
         &mut self,
         at: usize,
-        entry: &Entry,
-        conditions: Conditions<'_>,
+        entry: &QueueEntry,
+        conditions: DeliveryConditions<'_>,
         now: Wall,
-    ) -> Step {
+    ) -> ScanAction {
         if entry.seq < self.scanner(at).scanned_to() {
-            return Step::Skip;
+            return ScanAction::Skip;
         }
         let step = self.step(at, entry, conditions, now);
-        if step == Step::Stop {
+        if step == ScanAction::Stop {
             self.scanner_mut(at).advance(entry.seq);
         }
         step
@@ -222,7 +234,7 @@ impl Group {
         for consumer in self.selecting() {
             consumer.scan = consumer.scan.min(seq);
             if seq >= loaded_to {
-                consumer.probe = consumer.probe.min(seq);
+                consumer.store_scan = consumer.store_scan.min(seq);
             }
         }
     }
@@ -234,7 +246,7 @@ impl Group {
             return;
         }
         for consumer in self.selecting().filter(|one| one.scan <= *trimmed.end()) {
-            consumer.probe = consumer.probe.min(consumer.scan.max(*trimmed.start()));
+            consumer.store_scan = consumer.store_scan.min(consumer.scan.max(*trimmed.start()));
         }
     }
 
@@ -249,14 +261,14 @@ impl Group {
 mod tests {
     use tidegate_model::api::table::Key;
     use tidegate_model::api::{ConsumeRequest, Selector};
-    use tidegate_model::link::ledger::Inflow;
+    use tidegate_model::bridge::ledger::Inflow;
     use tidegate_model::{BrokerConfig, Calendar, DeliveryOptions, GroupKey, Message, MessageHead, QueueId};
 
     use super::super::consumer::tests::request;
     use super::super::tests::{consumer, group};
     use super::*;
     use crate::journal::CommitPoint;
-    use crate::queue::Owner;
+    use crate::queue::QueueOwner;
     use crate::queue::cache::MemoryBudget;
     use crate::session::table::Sessions;
 
@@ -264,7 +276,7 @@ mod tests {
     struct TopicIsB;
 
     impl Selector for TopicIsB {
-        fn wants(&self, message: Dated<'_>, _: u32) -> bool {
+        fn wants(&self, message: DatedMessage<'_>, _: u32) -> bool {
             message.0.topic() == "b"
         }
 
@@ -278,7 +290,7 @@ mod tests {
         let limits = BrokerConfig::default();
         let calendar = Calendar::default();
         let mut budget = MemoryBudget::new(1 << 20);
-        let mut queue = Queue::new(Owner::Group(GroupKey::at(0)), 1, Some(QueueId(1)), limits.queue);
+        let mut queue = Queue::new(QueueOwner::Group(GroupKey::at(0)), 1, Some(QueueId(1)), limits.queue);
         for topic in ["a", "b", "a"] {
             let message = Message::new(topic, b"", MessageHead::default());
             let seq = queue.append(Inflow::Matched, message.size(), Wall(0), CommitPoint::PAST);
@@ -287,7 +299,7 @@ mod tests {
         let stored = queue.append(Inflow::Matched, 1, Wall(0), CommitPoint::PAST);
         let mut sessions = Sessions::default();
         sessions.insert(Session::for_test("worker"));
-        let conditions = Conditions::new(&sessions, &budget, &calendar, &limits);
+        let conditions = DeliveryConditions::new(&sessions, &budget, &calendar, &limits);
         let selecting = ConsumeRequest { selector: Some(Arc::new(TopicIsB)), ..request() };
         let browsing =
             ConsumeRequest { consumer: tidegate_model::api::ConsumerId(2), browse: true, ..request() };

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 use tidegate_model::api::ReplayScope;
-use tidegate_model::link::placement::fnv;
-use tidegate_model::link::retained::RetainedRule;
-use tidegate_model::link::sharding::BrokerList;
-use tidegate_model::storage::Space;
+use tidegate_model::bridge::placement::fnv;
+use tidegate_model::bridge::retained::RetainedRule;
+use tidegate_model::bridge::sharding::BrokerList;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{Message, Mono, Priority, Wall};
 
-use super::gaps::{CentralId, Change, Gaps};
+use super::gaps::{CentralId, Gaps, RetainedChange};
 use super::prepare::target_of;
-use super::reports::Connection;
+use super::reports::SyncConnection;
 use super::restored::RestoredAt;
 use super::sweep_pause::SweepPause;
-use super::{Context, rows};
+use super::{SyncContext, rows};
 use crate::journal::Journal;
 use crate::session::Session;
 
@@ -28,7 +28,7 @@ const SWEEP_SKIPS_MAX: usize = 32_768;
 
 /// One bridge that forwards retained values.
 #[derive(Debug, Default)]
-pub(super) struct Bridge {
+pub(super) struct BridgeSync {
     pub(super) name: Box<str>,
     pub(super) rules: Vec<RetainedRule>,
     /// How many of the first `rules` are exclusions.
@@ -36,7 +36,7 @@ pub(super) struct Bridge {
     /// The list of central brokers that the bridge last sharded its topics over. When the list in force
     /// differs, the retained values of the moved topics are resent.
     pub(super) list: BrokerList,
-    pub(super) links: Vec<Link>,
+    pub(super) links: Vec<LinkSync>,
     pub(super) gaps: Gaps,
     /// The most memory for the bridge's list of topics whose retained value may differ at a central broker.
     pub(super) gap_bytes_max: usize,
@@ -60,7 +60,7 @@ pub(super) struct Bridge {
 /// One link of a bridge, which connects to one central broker at a time, as far as retained values are
 /// concerned.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct LinkSync {
     pub(super) client_id: Box<str>,
     /// Set if the link gets no new messages, and only drains its queues.
     pub(super) is_over: bool,
@@ -68,21 +68,21 @@ pub(super) struct Link {
     pub(super) pack_within_millis: Option<u64>,
     /// Set if the link sends packs or has a data budget.
     pub(super) is_metered: bool,
-    pub(super) primary: Target,
+    pub(super) primary: CentralBrokerSync,
     /// The standby that the link was connected to last. `None` if that was the primary.
-    pub(super) standby: Option<Target>,
-    pub(super) connection: Option<Connection>,
+    pub(super) standby: Option<CentralBrokerSync>,
+    pub(super) connection: Option<SyncConnection>,
     /// Set while copies of the central broker's retained values may arrive.
     pub(super) replay: Option<ReplayScope>,
 }
 
 /// What a link knows about one central broker, to decide when that broker needs all retained values again.
 #[derive(Debug, Default)]
-pub(super) struct Target {
+pub(super) struct CentralBrokerSync {
     pub(super) central: CentralId,
     /// The progress of resending all retained values to this central broker. `None`: no such resend is
     /// running.
-    pub(super) sweep: Option<Sweep>,
+    pub(super) sweep: Option<SweepProgress>,
     /// Set if the central broker has lost the session, and the resend of all retained values has not begun
     /// yet. It may wait for the end of `pause`.
     pub(super) is_deferred: bool,
@@ -98,12 +98,12 @@ pub(super) struct Target {
     pub(super) sweep_due: Option<Wall>,
     /// Set if a resend of all retained values is scheduled only in case the current login gets no response. The
     /// response then cancels the resend.
-    pub(super) awaits_answer: bool,
+    pub(super) awaits_response: bool,
 }
 
 /// The progress of resending all retained values to one central broker. A restart begins it anew.
 #[derive(Debug, Default)]
-pub(super) struct Sweep {
+pub(super) struct SweepProgress {
     /// The last topic whose retained value was resent or skipped. The resend continues after it.
     pub(super) after: Option<Box<str>>,
     /// Hashes of the topics that need no resend, because the central broker has confirmed their retained
@@ -114,7 +114,7 @@ pub(super) struct Sweep {
     is_repeat: bool,
 }
 
-impl Sweep {
+impl SweepProgress {
     pub(super) fn confirm(&mut self, topic: &str) {
         if self.confirmed.len() < SWEEP_SKIPS_MAX {
             self.confirmed.insert(fnv(topic.as_bytes()));
@@ -132,10 +132,10 @@ impl Sweep {
     }
 }
 
-impl Target {
+impl CentralBrokerSync {
     /// The state for a newly seen central broker, which is to be sent all retained values.
     pub(super) fn new(central: CentralId) -> Self {
-        Self { central, sweep: Some(Sweep::default()), ..Self::default() }
+        Self { central, sweep: Some(SweepProgress::default()), ..Self::default() }
     }
 
     /// Whether a resend of all retained values to this central broker is pending, and has made no progress
@@ -147,7 +147,7 @@ impl Target {
     /// Schedules a resend of all retained values, because the central broker may have lost its state and
     /// begun a new session unnoticed. The resend is delayed, so that a bad uplink causes few of them.
     pub(super) fn suspect_new_session(&mut self, now: Wall) {
-        self.awaits_answer = false;
+        self.awaits_response = false;
         if !self.awaits_everything() {
             self.sweep_due.get_or_insert(now.plus_secs(SUSPICION_DELAY.as_secs()));
         }
@@ -157,13 +157,13 @@ impl Target {
     pub(super) fn start_login(&mut self, now: Wall) {
         let was_sure = self.sweep_due.is_none();
         self.suspect_new_session(now);
-        self.awaits_answer = was_sure;
+        self.awaits_response = was_sure;
     }
 
     /// Records that a login has got a response, and cancels the resend of retained values that was scheduled in
     /// case it got none.
     pub(super) fn end_login(&mut self) {
-        if std::mem::take(&mut self.awaits_answer) {
+        if std::mem::take(&mut self.awaits_response) {
             self.sweep_due = None;
         }
     }
@@ -195,21 +195,21 @@ impl Target {
         }
 
         let is_repeat = self.sweep.as_ref().is_none_or(|sweep| sweep.is_repeat);
-        self.start_sweep(Sweep { is_repeat, ..Sweep::default() });
+        self.start_sweep(SweepProgress { is_repeat, ..SweepProgress::default() });
         self.pause.begin(now);
         None
     }
 
     /// Starts to resend all retained values from the first one. That makes a scheduled resend needless.
-    fn start_sweep(&mut self, sweep: Sweep) {
+    fn start_sweep(&mut self, sweep: SweepProgress) {
         self.sweep = Some(sweep);
         self.is_deferred = false;
         self.sweep_due = None;
     }
 }
 
-impl Link {
-    pub(super) fn new(client_id: Box<str>, primary: Target) -> Self {
+impl LinkSync {
+    pub(super) fn new(client_id: Box<str>, primary: CentralBrokerSync) -> Self {
         Self {
             client_id,
             is_over: false,
@@ -243,26 +243,26 @@ impl Link {
     }
 
     /// The central broker in use, or used last.
-    pub(super) fn target(&self) -> &Target {
+    pub(super) fn target(&self) -> &CentralBrokerSync {
         self.standby.as_ref().unwrap_or(&self.primary)
     }
 
-    pub(super) fn target_mut(&mut self) -> &mut Target {
+    pub(super) fn target_mut(&mut self) -> &mut CentralBrokerSync {
         self.standby.as_mut().unwrap_or(&mut self.primary)
     }
 
     /// The central brokers whose retained values the link tracks: its primary, and its standby if it used one
     /// last.
-    pub(super) fn targets(&self) -> impl Iterator<Item = &Target> {
+    pub(super) fn targets(&self) -> impl Iterator<Item = &CentralBrokerSync> {
         std::iter::once(&self.primary).chain(&self.standby)
     }
 
-    pub(super) fn targets_mut(&mut self) -> impl Iterator<Item = &mut Target> {
+    pub(super) fn targets_mut(&mut self) -> impl Iterator<Item = &mut CentralBrokerSync> {
         std::iter::once(&mut self.primary).chain(&mut self.standby)
     }
 }
 
-impl Bridge {
+impl BridgeSync {
     pub(super) fn new(name: &str, restored_at: RestoredAt) -> Self {
         Self { name: name.into(), gaps: Gaps::new(name), restored_at, ..Self::default() }
     }
@@ -278,7 +278,7 @@ impl Bridge {
     }
 
     /// The index of the link that forwards this topic now.
-    pub(super) fn owner(&self, topic: &str, cx: &Context<'_>) -> Option<usize> {
+    pub(super) fn owner(&self, topic: &str, cx: &SyncContext<'_>) -> Option<usize> {
         let owner = cx.placements.link_for(&self.name, topic, cx.queues.sessions);
         self.links.iter().position(|link| owner.map_or(!link.is_over, |owner| *link.client_id == *owner))
     }
@@ -306,13 +306,17 @@ impl Bridge {
 
     /// Records whether a topic's current retained value came in over this bridge, and so must not be sent
     /// back.
-    pub(super) fn set_inbound(&mut self, topic: &str, is_inbound: bool, cx: &mut Context<'_>) {
+    pub(super) fn set_inbound(&mut self, topic: &str, is_inbound: bool, cx: &mut SyncContext<'_>) {
         if !is_inbound && self.inbound.remove(topic) {
-            cx.journal.delete(Space::Broker, rows::inbound_key(&self.name, topic));
+            cx.journal.delete(RowSpace::Broker, rows::inbound_key(&self.name, topic));
         } else if is_inbound && !self.inbound.contains(topic) {
             self.inbound.insert(topic.into());
             if cx.is_stored(topic) {
-                cx.journal.put(Space::Broker, rows::inbound_key(&self.name, topic), [rows::VERSION].into());
+                cx.journal.put(
+                    RowSpace::Broker,
+                    rows::inbound_key(&self.name, topic),
+                    [rows::VERSION].into(),
+                );
             }
         }
     }
@@ -323,8 +327,8 @@ impl Bridge {
         &mut self,
         owner: usize,
         message: &Message,
-        change: Change,
-        cx: &mut Context<'_>,
+        change: RetainedChange,
+        cx: &mut SyncContext<'_>,
     ) {
         let topic = message.topic();
         let has_room = self.has_room_for_gap(cx);
@@ -332,10 +336,10 @@ impl Bridge {
         for central in self.centrals_to_tell(owner, change.is_deletion) {
             // Record the queue only for the central broker in use, the only one that a queued message reaches.
             let queue = if central == in_use { change.queue } else { None };
-            let change = Change { queue, ..change };
+            let change = RetainedChange { queue, ..change };
             self.open(central, topic, change, has_room, cx.journal);
             if let Some(gap) = self.gaps.get_mut(central, topic) {
-                gap.note_queued(message);
+                gap.record_queued(message);
             }
         }
         self.schedule_resend(owner, in_use, topic, cx.now.mono);
@@ -343,13 +347,13 @@ impl Bridge {
 
     /// Schedules a resend of the topic's retained value or deletion, because `central` may retain something
     /// else although the value here has not changed.
-    pub(super) fn reopen(&mut self, central: CentralId, topic: &str, cx: &mut Context<'_>) {
+    pub(super) fn reopen(&mut self, central: CentralId, topic: &str, cx: &mut SyncContext<'_>) {
         if !self.syncs(topic) || self.restored_at.is_value_outdated(topic, cx) {
             return;
         }
         if self.gaps.get(central, topic).is_none() {
             let is_deletion = cx.values.get(topic).is_none();
-            let change = Change { is_deletion, is_stored: cx.is_stored(topic), queue: None };
+            let change = RetainedChange { is_deletion, is_stored: cx.is_stored(topic), queue: None };
             let has_room = self.has_room_for_gap(cx);
             self.open(central, topic, change, has_room, cx.journal);
         }
@@ -360,17 +364,17 @@ impl Bridge {
 
     /// Schedules a resend of the topic's retained value to the link's central brokers, because an older value
     /// may have arrived there after all that the link has sent or queued.
-    pub(super) fn reopen_overtaken(&mut self, link: usize, topic: &str, cx: &mut Context<'_>) {
+    pub(super) fn reopen_overtaken(&mut self, link: usize, topic: &str, cx: &mut SyncContext<'_>) {
         let centrals: Vec<_> = self.links[link].targets().map(|target| target.central).collect();
         for central in centrals {
             self.reopen(central, topic, cx);
-            self.gaps.note_overtaken(central, topic, cx.journal);
+            self.gaps.record_overtaken(central, topic, cx.journal);
         }
     }
 
     /// Whether there is memory to record one more topic whose retained value may differ at a central broker.
     /// Above the limit, this also schedules a clean-up.
-    pub(super) fn has_room_for_gap(&mut self, cx: &Context<'_>) -> bool {
+    pub(super) fn has_room_for_gap(&mut self, cx: &SyncContext<'_>) -> bool {
         let bytes = self.gaps.bytes();
         let bytes_max = self.gap_bytes_max;
         if bytes > bytes_max {
@@ -400,7 +404,7 @@ impl Bridge {
         &mut self,
         central: CentralId,
         topic: &str,
-        change: Change,
+        change: RetainedChange,
         has_room: bool,
         journal: &mut Journal,
     ) {
@@ -478,9 +482,9 @@ impl Bridge {
     }
 
     fn restart_sweeps(&mut self, is_meant: impl Fn(CentralId) -> bool) {
-        let targets = self.links.iter_mut().flat_map(Link::targets_mut);
+        let targets = self.links.iter_mut().flat_map(LinkSync::targets_mut);
         for at in targets.filter(|target| is_meant(target.central)) {
-            at.start_sweep(Sweep::default());
+            at.start_sweep(SweepProgress::default());
         }
     }
 
@@ -489,7 +493,7 @@ impl Bridge {
         let row = rows::encode_bridge(self);
         let has_changed = row != self.stored;
         if has_changed {
-            journal.put(Space::Broker, rows::bridge_key(&self.name), row.clone());
+            journal.put(RowSpace::Broker, rows::bridge_key(&self.name), row.clone());
             self.stored = row;
         }
         has_changed

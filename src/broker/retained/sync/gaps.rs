@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{Message, QueueId};
 
 use super::rows;
@@ -22,7 +22,7 @@ pub(super) type CentralId = u64;
 
 /// A change of a retained value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Change {
+pub(super) struct RetainedChange {
     pub(super) is_deletion: bool,
     /// Whether the topic's retained value survives a restart, so that the record of this change must be
     /// stored too.
@@ -36,7 +36,7 @@ pub(super) struct Change {
 pub(super) struct Gap {
     /// The last change of the topic's retained value. Its queue is `None` unless all unconfirmed changes have
     /// joined the same queue.
-    change: Change,
+    change: RetainedChange,
     /// The serial number of the last message sent on the topic, if it has the current retained value and
     /// awaits confirmation.
     pub(super) in_flight: Option<u64>,
@@ -50,27 +50,27 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    fn new(change: Change) -> Self {
+    fn new(change: RetainedChange) -> Self {
         Self { change, in_flight: None, resends: 0, last_queued: None, was_sent: false }
     }
 
     /// Records that `message`, which has the topic's current retained value, is queued and has not been sent
     /// yet.
-    pub(super) fn note_queued(&mut self, message: &Message) {
+    pub(super) fn record_queued(&mut self, message: &Message) {
         self.last_queued = id_digest(message);
         self.was_sent = false;
     }
 
     /// Records that the topic's current retained value was sent under the number `serial`, and awaits
     /// confirmation.
-    pub(super) fn note_sent(&mut self, serial: u64) {
+    pub(super) fn record_sent(&mut self, serial: u64) {
         self.in_flight = Some(serial);
         self.was_sent = true;
     }
 
     /// Records that an outdated retained value was sent, so that confirming an earlier message no longer
     /// proves that the central broker has the current one.
-    pub(super) fn note_replaced(&mut self) {
+    pub(super) fn record_replaced(&mut self) {
         self.in_flight = None;
         if self.was_sent {
             self.last_queued = None;
@@ -183,23 +183,29 @@ impl Gaps {
 
     /// Records that `central` may lack a change of the topic's retained value, merged with any earlier
     /// unconfirmed change. The record is stored if the value is.
-    pub(super) fn open(&mut self, central: CentralId, topic: &str, change: Change, journal: &mut Journal) {
+    pub(super) fn open(
+        &mut self,
+        central: CentralId,
+        topic: &str,
+        change: RetainedChange,
+        journal: &mut Journal,
+    ) {
         let before = self.get(central, topic).map(|gap| gap.change);
-        let change = before.map_or(change, |before| Change {
+        let change = before.map_or(change, |before| RetainedChange {
             queue: if before.queue == change.queue { change.queue } else { None },
             is_stored: change.is_stored || before.is_stored,
             ..change
         });
         if change.is_stored && before != Some(change) {
             let key = rows::gap_key(&self.bridge, central, topic);
-            journal.put_latest(Space::Broker, key, Some(rows::encode_gap(change)));
+            journal.put_latest(RowSpace::Broker, key, Some(rows::encode_gap(change)));
         }
         self.insert(central, topic, change);
     }
 
     /// Records in memory only, not in the store, that `central` may lack a change of the topic's retained
     /// value.
-    pub(super) fn insert(&mut self, central: CentralId, topic: &str, change: Change) {
+    pub(super) fn insert(&mut self, central: CentralId, topic: &str, change: RetainedChange) {
         let gaps = &mut self.centrals.entry(central).or_default().gaps;
         if let Some(gap) = gaps.get_mut(topic) {
             *gap = Gap::new(change);
@@ -211,9 +217,9 @@ impl Gaps {
 
     /// Records that the queue's order no longer decides which value `central` retains on the topic: a change
     /// that is in no queue may have arrived there after the queued ones.
-    pub(super) fn note_overtaken(&mut self, central: CentralId, topic: &str, journal: &mut Journal) {
+    pub(super) fn record_overtaken(&mut self, central: CentralId, topic: &str, journal: &mut Journal) {
         if let Some(change) = self.get(central, topic).map(|gap| gap.change) {
-            self.open(central, topic, Change { queue: None, ..change }, journal);
+            self.open(central, topic, RetainedChange { queue: None, ..change }, journal);
         }
     }
 
@@ -225,7 +231,7 @@ impl Gaps {
             change.is_deletion = true;
             if change.is_stored {
                 let key = rows::gap_key(&self.bridge, *id, topic);
-                journal.put(Space::Broker, key, rows::encode_gap(*change));
+                journal.put(RowSpace::Broker, key, rows::encode_gap(*change));
             }
         }
     }
@@ -237,7 +243,7 @@ impl Gaps {
         };
         self.bytes -= GAP_BYTES + topic.len();
         if gap.change.is_stored {
-            journal.put_latest(Space::Broker, rows::gap_key(&self.bridge, central, topic), None);
+            journal.put_latest(RowSpace::Broker, rows::gap_key(&self.bridge, central, topic), None);
         }
     }
 
@@ -256,7 +262,7 @@ impl Gaps {
                 }
                 self.bytes -= GAP_BYTES + topic.len();
                 if gap.change.is_stored {
-                    journal.delete_leftover(Space::Broker, rows::gap_key(&self.bridge, *id, topic));
+                    journal.delete_leftover(RowSpace::Broker, rows::gap_key(&self.bridge, *id, topic));
                 }
                 false
             });

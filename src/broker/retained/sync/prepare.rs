@@ -8,15 +8,15 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::link::placement::Brokers;
-use tidegate_model::link::retained::{RetainedBridge, RetainedLink, RetainedRule};
-use tidegate_model::link::sharding::BrokerList;
-use tidegate_model::storage::Space;
+use tidegate_model::bridge::placement::BrokerRanking;
+use tidegate_model::bridge::retained::{RetainedBridge, RetainedLink, RetainedRule};
+use tidegate_model::bridge::sharding::BrokerList;
+use tidegate_model::storage::RowSpace;
 
-use super::bridge::{Bridge, Link, Target};
-use super::gaps::{CentralId, Change};
+use super::bridge::{BridgeSync, CentralBrokerSync, LinkSync};
+use super::gaps::{CentralId, RetainedChange};
 use super::rule_change::RuleChange;
-use super::{Context, RetainedSync, rows};
+use super::{RetainedSync, SyncContext, rows};
 use crate::journal::Journal;
 use crate::placement::bridge_name;
 
@@ -31,8 +31,8 @@ pub(super) fn target_of(rules: &[RetainedRule], topic: &str) -> Option<u64> {
 impl RetainedSync {
     /// Applies the configured bridges, links and rules, and schedules a resend of the retained values whose
     /// destination has changed. Call it after the bridges' sessions and shards are set up.
-    pub(crate) fn configure(&mut self, wanted: Vec<RetainedBridge>, cx: &mut Context<'_>) {
-        let is_wanted = |bridge: &Bridge| wanted.iter().any(|other| other.name == bridge.name);
+    pub(crate) fn configure(&mut self, wanted: Vec<RetainedBridge>, cx: &mut SyncContext<'_>) {
+        let is_wanted = |bridge: &BridgeSync| wanted.iter().any(|other| other.name == bridge.name);
         self.bridges.retain_mut(|bridge| {
             let mut links = cx.queues.sessions.iter().filter(|(_, session)| session.kind().is_bridge());
             let stays = is_wanted(bridge)
@@ -52,7 +52,7 @@ impl RetainedSync {
             bridge.inbound.retain(|topic| {
                 let exists = cx.values.get(topic).is_some();
                 if !exists {
-                    cx.journal.delete_leftover(Space::Broker, rows::inbound_key(&name, topic));
+                    cx.journal.delete_leftover(RowSpace::Broker, rows::inbound_key(&name, topic));
                 }
                 exists
             });
@@ -66,10 +66,10 @@ impl RetainedSync {
     }
 }
 
-impl Bridge {
+impl BridgeSync {
     /// Adopts new `rules`, if given, and the current list of central brokers. Schedules a resend of the
     /// retained values whose destination changes by that.
-    pub(super) fn follow_placement(&mut self, rules: Option<Vec<RetainedRule>>, cx: &mut Context<'_>) {
+    pub(super) fn follow_placement(&mut self, rules: Option<Vec<RetainedRule>>, cx: &mut SyncContext<'_>) {
         let list = cx.placements.list_in_force(&self.name).cloned().unwrap_or_default();
         if rules.is_none() && self.list == list {
             return;
@@ -90,7 +90,7 @@ impl Bridge {
     }
 
     /// Stops tracking unconfirmed retained values for central brokers that no longer get their topics.
-    pub(super) fn drop_needless_gaps(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn drop_needless_gaps(&mut self, cx: &mut SyncContext<'_>) {
         let is_needed = |central: CentralId, topic: &str| {
             let Some(owner) = self.owner(topic, cx) else { return false };
             self.forwards(topic) && self.links[owner].targets().any(|target| target.central == central)
@@ -108,17 +108,17 @@ impl Bridge {
     }
 
     fn delete_rows(&mut self, journal: &mut Journal) {
-        journal.delete(Space::Broker, rows::bridge_key(&self.name));
+        journal.delete(RowSpace::Broker, rows::bridge_key(&self.name));
         self.gaps.retain(journal, |_, _, _| false);
         for topic in &self.inbound {
-            journal.delete_leftover(Space::Broker, rows::inbound_key(&self.name, topic));
+            journal.delete_leftover(RowSpace::Broker, rows::inbound_key(&self.name, topic));
         }
     }
 
     /// Replaces the bridge's links by the configured ones. A link with the same client ID and primary keeps
     /// its state; any other one starts by sending all retained values.
-    fn set_links(&mut self, wanted: Vec<RetainedLink>, cx: &mut Context<'_>) {
-        let is_same = |old: &Link, new: &RetainedLink| {
+    fn set_links(&mut self, wanted: Vec<RetainedLink>, cx: &mut SyncContext<'_>) {
+        let is_same = |old: &LinkSync, new: &RetainedLink| {
             old.client_id == new.client_id && old.primary.central == new.primary
         };
         for link in 0..self.links.len() {
@@ -140,10 +140,10 @@ impl Bridge {
                         // Copy the pending deletions to the new address, which may be another way to the same broker.
                         self.copy_deletions(before.primary.central, new.primary, cx.journal);
                     }
-                    Link::new(new.client_id, Target::new(new.primary))
+                    LinkSync::new(new.client_id, CentralBrokerSync::new(new.primary))
                 }
             };
-            self.links.push(Link {
+            self.links.push(LinkSync {
                 is_over: new.is_over,
                 pack_within_millis: new.pack_within_millis,
                 is_metered: new.has_budget || new.pack_within_millis.is_some(),
@@ -163,8 +163,8 @@ impl Bridge {
 
     /// Records a *gap*, a possible difference at a central broker, for each retained value that has another
     /// destination now than under `old_rules` and `old_list`.
-    fn open_moved(&mut self, old_rules: &[RetainedRule], old_list: &BrokerList, cx: &mut Context<'_>) {
-        let old_brokers = Brokers::new(old_list.iter().map(|(name, weight)| (&**name, *weight)));
+    fn open_moved(&mut self, old_rules: &[RetainedRule], old_list: &BrokerList, cx: &mut SyncContext<'_>) {
+        let old_brokers = BrokerRanking::new(old_list.iter().map(|(name, weight)| (&**name, *weight)));
         let has_new_list = *old_list != self.list;
         let new_rules = self.rules.clone();
         let change = RuleChange::new(old_rules, &new_rules);
@@ -187,12 +187,13 @@ impl Bridge {
             if moved.is_some_and(|moved| moved.to.is_none()) {
                 // Open a gap as a deletion for a topic that has lost its rule. It waits for the rule's return,
                 // and covers a deletion in the meantime.
-                let change = Change { is_deletion: true, is_stored: cx.is_stored(topic), queue: None };
+                let change =
+                    RetainedChange { is_deletion: true, is_stored: cx.is_stored(topic), queue: None };
                 let has_room = self.has_room_for_gap(cx);
                 for (central, _) in self.gaps.centrals().collect::<Vec<_>>() {
                     // Keep the gap's queue: the queued changes of an excluded topic still leave, in their order.
                     let queue = self.gaps.get(central, topic).and_then(|gap| gap.queue());
-                    self.open(central, topic, Change { queue, ..change }, has_room, cx.journal);
+                    self.open(central, topic, RetainedChange { queue, ..change }, has_room, cx.journal);
                 }
             } else if (moved.is_some() || has_other_broker())
                 && self.syncs(topic)
@@ -214,15 +215,20 @@ impl Bridge {
         let topics: Vec<_> = deletions.map(|(_, topic, _)| topic.clone()).collect();
         for topic in topics {
             journal.split_point();
-            self.gaps.open(to, &topic, Change { is_deletion: true, is_stored: true, queue: None }, journal);
+            self.gaps.open(
+                to,
+                &topic,
+                RetainedChange { is_deletion: true, is_stored: true, queue: None },
+                journal,
+            );
         }
     }
 
     /// Forgets the central brokers that no link uses, beyond [`UNUSED_CENTRALS_MAX`]. The others are
     /// remembered, since they keep their values and may be used again.
     fn forget_unused_centrals(&mut self, journal: &mut Journal) {
-        let targets = self.links.iter().flat_map(Link::targets).map(|target| target.central);
-        let in_use: BTreeSet<CentralId> = targets.chain(self.links.iter().map(Link::unpacker)).collect();
+        let targets = self.links.iter().flat_map(LinkSync::targets).map(|target| target.central);
+        let in_use: BTreeSet<CentralId> = targets.chain(self.links.iter().map(LinkSync::unpacker)).collect();
         let unused: Vec<_> =
             self.gaps.centrals().map(|(id, _)| id).filter(|id| !in_use.contains(id)).collect();
         for (count, central) in unused.into_iter().enumerate() {

@@ -7,11 +7,11 @@
 //! topics that can come in stay open until the replay ends.
 
 use tidegate_model::api::ReplayKind;
-use tidegate_model::link::VIA_PROPERTY;
+use tidegate_model::bridge::VIA_PROPERTY;
 use tidegate_model::{Message, Properties, SessionKey, Wall, topic};
 
-use super::bridge::{Bridge, Link};
-use super::{Context, RetainedSync};
+use super::bridge::{BridgeSync, LinkSync};
+use super::{RetainedSync, SyncContext};
 
 /// Two copies of one value expire within this time of each other: MQTT rounds to seconds, and does not count
 /// the time in transit.
@@ -25,7 +25,7 @@ impl RetainedSync {
         key: SessionKey,
         message: &Message,
         kind: ReplayKind,
-        cx: &Context<'_>,
+        cx: &SyncContext<'_>,
     ) -> Option<Message> {
         let topic = message.topic();
         let local = cx.values.get(topic);
@@ -47,7 +47,7 @@ impl RetainedSync {
             local.payload() == message.payload() && expire_alike(local.expires(), message.expires())
         });
         if is_equal && !has_gap {
-            bridge.links[at.link].note_equal_copy(topic);
+            bridge.links[at.link].record_equal_copy(topic);
         }
         let is_known = match kind {
             ReplayKind::Copy => is_equal,
@@ -59,21 +59,21 @@ impl RetainedSync {
     }
 }
 
-impl Bridge {
+impl BridgeSync {
     /// Copies arrive before the link reports which of its central brokers it uses, so both count.
     fn has_gap(&self, link: usize, topic: &str) -> bool {
         self.links[link].targets().any(|target| self.gaps.get(target.central, topic).is_some())
     }
 }
 
-impl Link {
+impl LinkSync {
     /// Whether a copy of the topic may still arrive.
     pub(super) fn expects_copy(&self, name: &str) -> bool {
         self.replay.iter().flat_map(|replay| &replay.filters).any(|filter| topic::matches(filter, name))
     }
 
     /// Leaves a value out of the primary's sweep if the primary has it. Subscribers there would get it again.
-    fn note_equal_copy(&mut self, topic: &str) {
+    fn record_equal_copy(&mut self, topic: &str) {
         if self.replay.as_ref().is_some_and(|replay| replay.is_from_primary)
             && let Some(sweep) = &mut self.primary.sweep
         {

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use tidegate_model::api::RetainedReport;
 use tidegate_model::{ConnId, Message, Qos, SessionKey};
 
-use super::bridge::{Bridge, Target};
+use super::bridge::{BridgeSync, CentralBrokerSync};
 use super::gaps::CentralId;
-use super::resend::Schedule;
-use super::{Context, RetainedSync, is_present_value};
+use super::resend::ResendSchedule;
+use super::{RetainedSync, SyncContext, is_present_value};
 use crate::journal::Journal;
 use crate::topics::is_sys;
 
@@ -22,7 +22,7 @@ const SENT_MAX: usize = 16_384;
 
 /// A link's connection to a central broker.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(super) struct SyncConnection {
     /// The link's connection to the local broker. When that ends, the connection to the central broker counts
     /// as ended too.
     pub(super) conn: ConnId,
@@ -30,7 +30,7 @@ pub(super) struct Connection {
     sent: VecDeque<(u64, Sent)>,
     /// Confirmed messages whose gaps stay open until the replay ends: their serial numbers, by topic.
     confirmed_in_replay: BTreeMap<Arc<str>, u64>,
-    pub(super) schedule: Schedule,
+    pub(super) schedule: ResendSchedule,
 }
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ struct Sent {
     serial: Option<u64>,
 }
 
-impl Connection {
+impl SyncConnection {
     /// Takes the oldest unconfirmed message that has one of these `numbers`.
     fn take_sent(&mut self, numbers: &Range<u64>) -> Option<Sent> {
         let at = self.sent.partition_point(|(number, _)| *number < numbers.start);
@@ -56,7 +56,12 @@ impl Connection {
 impl RetainedSync {
     /// Updates which retained values a central broker may lack, from a link's report about its connection or
     /// its sent messages. `key` is the link's session.
-    pub(crate) fn handle_report(&mut self, key: SessionKey, report: RetainedReport, cx: &mut Context<'_>) {
+    pub(crate) fn handle_report(
+        &mut self,
+        key: SessionKey,
+        report: RetainedReport,
+        cx: &mut SyncContext<'_>,
+    ) {
         let session = cx.queues.session(key);
         if !session.kind().is_bridge() {
             return;
@@ -75,12 +80,12 @@ impl RetainedSync {
                     bridge.change_target(link, standby, cx.journal, |target| target.start_login(now));
                 }
             }
-            RetainedReport::LoginRefused { standby } => {
-                bridge.change_target(link, standby, cx.journal, Target::end_login);
+            RetainedReport::LoginRejected { standby } => {
+                bridge.change_target(link, standby, cx.journal, CentralBrokerSync::end_login);
             }
             RetainedReport::Login { standby, is_resumed } => {
                 let is_metered = bridge.links[link].is_metered;
-                let login = |target: &mut Target| target.login(is_resumed, is_metered, now);
+                let login = |target: &mut CentralBrokerSync| target.login(is_resumed, is_metered, now);
                 if bridge.change_target(link, standby, cx.journal, login) && !is_resumed {
                     // Write the lost session at once: the next login resumes the new one, so a restart would not
                     // notice the loss.
@@ -95,13 +100,13 @@ impl RetainedSync {
             RetainedReport::Rejected(numbers) => bridge.on_rejected(link, &numbers, cx),
             // Await no confirmation for a packed value: packs of several queues are accepted in any order, or never.
             RetainedReport::Packed(message) => {
-                let sent = bridge.note_sent(link, &message, cx);
+                let sent = bridge.record_sent(link, &message, cx);
                 bridge.count_as_lost(link, sent, cx);
             }
             RetainedReport::Overtaken(message) => bridge.on_overtaken(link, &message, cx),
             RetainedReport::Unpacked(message) => {
                 if is_present_value(cx.values, &message)
-                    && let Some(sent) = bridge.note_sent(link, &message, cx)
+                    && let Some(sent) = bridge.record_sent(link, &message, cx)
                 {
                     bridge.confirm(link, &sent, cx);
                 }
@@ -117,14 +122,14 @@ impl RetainedSync {
     /// the topic now, that link resends the current value: the first sending may have replaced it, and a
     /// restart may have lost the report of that.
     #[inline(never)]
-    pub(crate) fn note_repeat(&mut self, key: SessionKey, topic: &str, cx: &mut Context<'_>) {
+    pub(crate) fn on_redelivery(&mut self, key: SessionKey, topic: &str, cx: &mut SyncContext<'_>) {
         if let Some(at) = self.link_of(cx.queues.session(key)) {
-            self.bridges[at.bridge].note_late_arrival(at.link, topic, cx);
+            self.bridges[at.bridge].on_late_arrival(at.link, topic, cx);
         }
     }
 }
 
-impl Bridge {
+impl BridgeSync {
     /// Applies `change` to the state of the link's primary, or of `standby` if that is given, and stores the
     /// result. Returns whether the stored state has changed.
     fn change_target(
@@ -132,7 +137,7 @@ impl Bridge {
         link: usize,
         standby: Option<CentralId>,
         journal: &mut Journal,
-        change: impl FnOnce(&mut Target),
+        change: impl FnOnce(&mut CentralBrokerSync),
     ) -> bool {
         let link = &mut self.links[link];
         let target = match standby {
@@ -148,12 +153,18 @@ impl Bridge {
 
     /// Records that the link `at` has connected to its primary or to `standby`, and schedules the retained
     /// values that this central broker may lack. `conn` is `None` if that broker keeps no retained values.
-    fn on_up(&mut self, at: usize, conn: Option<ConnId>, standby: Option<CentralId>, cx: &mut Context<'_>) {
+    fn on_up(
+        &mut self,
+        at: usize,
+        conn: Option<ConnId>,
+        standby: Option<CentralId>,
+        cx: &mut SyncContext<'_>,
+    ) {
         self.on_down(at, cx);
         let link = &mut self.links[at];
         let has_moved = link.standby.as_ref().map(|target| target.central) != standby;
         if has_moved {
-            link.standby = standby.map(Target::new);
+            link.standby = standby.map(CentralBrokerSync::new);
         }
         if standby.is_some() {
             // Suspect a new session at the primary: health checks log in there now, and their responses may get lost.
@@ -161,15 +172,15 @@ impl Bridge {
         }
         let target = link.target_mut();
         if conn.is_none() {
-            *target = Target::new(target.central);
+            *target = CentralBrokerSync::new(target.central);
         }
         target.lacks_retain = conn.is_none();
         self.gaps.add_central(target.central, conn.is_some() && standby.is_some());
-        link.connection = conn.map(|conn| Connection {
+        link.connection = conn.map(|conn| SyncConnection {
             conn,
             sent: VecDeque::new(),
             confirmed_in_replay: BTreeMap::new(),
-            schedule: Schedule::default(),
+            schedule: ResendSchedule::default(),
         });
         if self.save(cx.journal) {
             // Write the state at once: a restart must know every central broker that has got values.
@@ -182,8 +193,8 @@ impl Bridge {
     }
 
     /// Remembers a retained message that the link has sent singly, until the central broker confirms it.
-    fn on_sent(&mut self, link: usize, number: u64, message: &Message, cx: &mut Context<'_>) {
-        let Some(sent) = self.note_sent(link, message, cx) else { return };
+    fn on_sent(&mut self, link: usize, number: u64, message: &Message, cx: &mut SyncContext<'_>) {
+        let Some(sent) = self.record_sent(link, message, cx) else { return };
         let Some(connection) = &mut self.links[link].connection else { return };
         connection.sent.push_back((number, sent));
         if connection.sent.len() > SENT_MAX {
@@ -194,17 +205,17 @@ impl Bridge {
 
     /// Resends a present value of QoS 0 behind the older `message` that it has overtaken, as a device's
     /// "online" overtakes its will. Subscribers at the central broker would otherwise end with the older one.
-    fn on_overtaken(&mut self, link: usize, message: &Message, cx: &mut Context<'_>) {
+    fn on_overtaken(&mut self, link: usize, message: &Message, cx: &mut SyncContext<'_>) {
         let topic = message.topic();
         let is_qos0 = cx.values.get(topic).is_some_and(|value| value.qos() == Qos::AtMostOnce);
         if is_qos0 && !is_present_value(cx.values, message) && self.owner(topic, cx) == Some(link) {
-            self.note_sent(link, message, cx);
+            self.record_sent(link, message, cx);
         }
     }
 
     /// Updates the topic's *gap*, the record that its retained value may differ at the central broker, for a
     /// sent message. Returns what to remember until the confirmation, or `None` if that would prove nothing.
-    fn note_sent(&mut self, link: usize, message: &Message, cx: &mut Context<'_>) -> Option<Sent> {
+    fn record_sent(&mut self, link: usize, message: &Message, cx: &mut SyncContext<'_>) -> Option<Sent> {
         let central = self.central(link);
         let topic = message.topic();
         // Ignore unsynced topics, and the statistics below $SYS/, which have RETAIN but are no retained values here.
@@ -231,14 +242,14 @@ impl Bridge {
         self.serial += 1;
         match self.gaps.get_mut(central, topic) {
             None => return is_present.then(|| Sent { topic: topic.into(), serial: None }),
-            Some(gap) if is_present => gap.note_sent(self.serial),
-            Some(gap) => gap.note_replaced(),
+            Some(gap) if is_present => gap.record_sent(self.serial),
+            Some(gap) => gap.record_replaced(),
         }
         Some(Sent { topic: self.gaps.topic(central, topic)?, serial: Some(self.serial) })
     }
 
     /// Handles the central broker's confirmation of the link's retained messages with these `numbers`.
-    fn on_confirmed(&mut self, link: usize, numbers: &Range<u64>, cx: &mut Context<'_>) {
+    fn on_confirmed(&mut self, link: usize, numbers: &Range<u64>, cx: &mut SyncContext<'_>) {
         while let Some(connection) = &mut self.links[link].connection
             && let Some(sent) = connection.take_sent(numbers)
         {
@@ -248,7 +259,7 @@ impl Bridge {
 
     /// Stops waiting for the confirmation of the link's retained messages with these `numbers`. That makes no
     /// second copy while the link retries them, because a resend waits until they have left the queue.
-    fn on_rejected(&mut self, link: usize, numbers: &Range<u64>, cx: &mut Context<'_>) {
+    fn on_rejected(&mut self, link: usize, numbers: &Range<u64>, cx: &mut SyncContext<'_>) {
         while let Some(connection) = &mut self.links[link].connection
             && let Some(sent) = connection.take_sent(numbers)
         {
@@ -259,8 +270,8 @@ impl Bridge {
     /// Handles the confirmation of one retained message. If it had the current value and was the last one
     /// sent on its topic, the topic is in sync, and its *gap* (the record of a possible difference) is
     /// closed.
-    fn confirm(&mut self, link: usize, sent: &Sent, cx: &mut Context<'_>) {
-        self.note_late_arrival(link, &sent.topic, cx);
+    fn confirm(&mut self, link: usize, sent: &Sent, cx: &mut SyncContext<'_>) {
+        self.on_late_arrival(link, &sent.topic, cx);
         let central = self.central(link);
         match (self.gaps.get(central, &sent.topic).map(|gap| gap.in_flight), sent.serial) {
             // Reopen the gap that another link has closed at the same broker: this message may have arrived later.
@@ -285,7 +296,7 @@ impl Bridge {
     }
 
     /// Closes the gaps that only the replay has kept open.
-    fn on_replay_ended(&mut self, link: usize, cx: &mut Context<'_>) {
+    fn on_replay_ended(&mut self, link: usize, cx: &mut SyncContext<'_>) {
         let central = self.central(link);
         self.links[link].replay = None;
         let Some(connection) = &mut self.links[link].connection else { return };
@@ -298,7 +309,7 @@ impl Bridge {
     }
 
     /// Ends the link's connection, and counts its unconfirmed messages as lost.
-    pub(super) fn on_down(&mut self, link: usize, cx: &mut Context<'_>) {
+    pub(super) fn on_down(&mut self, link: usize, cx: &mut SyncContext<'_>) {
         let Some(ended) = self.links[link].connection.take() else { return };
         // Count the values confirmed during a replay as lost: the next connection may bring the rest of that replay.
         for (topic, serial) in ended.confirmed_in_replay {
@@ -310,9 +321,9 @@ impl Bridge {
     }
 
     /// Stops waiting for the confirmation of a retained message, so that its topic's value can be resent.
-    fn count_as_lost(&mut self, link: usize, sent: Option<Sent>, cx: &mut Context<'_>) {
+    fn count_as_lost(&mut self, link: usize, sent: Option<Sent>, cx: &mut SyncContext<'_>) {
         let Some(sent) = sent else { return };
-        self.note_late_arrival(link, &sent.topic, cx);
+        self.on_late_arrival(link, &sent.topic, cx);
         if let Some(gap) = self.gaps.get_mut(self.central(link), &sent.topic) {
             gap.in_flight.take_if(|serial| Some(*serial) == sent.serial);
         }
@@ -321,7 +332,7 @@ impl Bridge {
     /// Has a topic's retained value resent if the topic has moved to another link, and a message of its
     /// former `link` may just have arrived. Nothing orders the two connections, so that message may have
     /// replaced a newer value.
-    fn note_late_arrival(&mut self, link: usize, topic: &str, cx: &mut Context<'_>) {
+    fn on_late_arrival(&mut self, link: usize, topic: &str, cx: &mut SyncContext<'_>) {
         if let Some(owner) = self.owner(topic, cx).filter(|owner| *owner != link) {
             self.reopen_overtaken(owner, topic, cx);
         }

@@ -8,7 +8,7 @@
 //! it, in a [`LowSchedule`].
 //!
 //! The order of calls: `start_round`; for each bridge `maintain`; for each of its links `start_slice`, then
-//! `next_value` and `note_queued` or `postpone` in turn, then `end_slice`.
+//! `next_value` and `record_queued` or `postpone` in turn, then `end_slice`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 use tidegate_model::{Message, MessageHead, Mono, Priority, Qos, Seq, SessionKey, Wall};
 
-use super::bridge::Bridge;
+use super::bridge::BridgeSync;
 use super::gaps::CentralId;
-use super::{Context, LinkAt, RetainedSync};
+use super::{LinkIndex, RetainedSync, SyncContext};
 use crate::queue::QueueRef;
 use crate::session::queues::SessionQueues;
 
@@ -43,7 +43,7 @@ const RETRY_MILLIS: u64 = 3_600_000;
 
 /// The topics whose retained values a connected link has to resend unless they are confirmed first, and when.
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub(super) struct ResendSchedule {
     /// Topics that were scheduled since `due` was filled. They move there once `due` is empty.
     recent: BTreeSet<Arc<str>>,
     /// Topics whose retained values are to be queued for resending from `due_at` on.
@@ -51,7 +51,7 @@ pub(super) struct Schedule {
     due_at: Mono,
     /// Positions in the link's queues, except that of low priority. No more retained values are resent until
     /// all messages before them are settled.
-    tails: Vec<Tail>,
+    tails: Vec<QueueTail>,
     low: LowSchedule,
     /// When the retained values that were queued [`RESENDS_MAX`] times without being sent are tried again.
     retry_at: Option<Mono>,
@@ -66,10 +66,10 @@ struct LowSchedule {
     recent: BTreeSet<Arc<str>>,
     /// Topics whose values are to be queued once all messages before `tails` are settled.
     due: BTreeSet<Arc<str>>,
-    tails: Vec<Tail>,
+    tails: Vec<QueueTail>,
 }
 
-impl Schedule {
+impl ResendSchedule {
     pub(super) fn remove(&mut self, topic: &str) {
         self.low.recent.remove(topic);
         self.low.due.remove(topic);
@@ -87,13 +87,13 @@ impl Schedule {
 
 /// The end of a link's queue at some earlier time, kept to tell when all messages that waited then have left.
 #[derive(Debug)]
-pub(super) struct Tail {
+pub(super) struct QueueTail {
     session: SessionKey,
     queue: QueueRef,
     seq: Seq,
 }
 
-impl Tail {
+impl QueueTail {
     /// The ends of those queues of the link in which messages wait.
     pub(super) fn all_of(link: &str, tables: SessionQueues<'_>) -> Vec<Self> {
         let mut tails = Vec::new();
@@ -125,19 +125,19 @@ impl Tail {
         let queue = tables.queues.current(self.queue);
         let (Some(queue), Some(session)) = (queue, tables.sessions.get(self.session)) else { return true };
         !queue.waits_before(self.seq)
-            && !session.inflight().iter().any(|slot| slot.queue == self.queue && slot.seq < self.seq)
+            && !session.in_flight().iter().any(|slot| slot.queue == self.queue && slot.seq < self.seq)
     }
 }
 
 /// One portion of retained values that a link resends. Its size is limited, so that new messages are not held
 /// up for long.
 #[derive(Debug, Default)]
-pub(crate) struct Slice {
+pub(crate) struct ResendSlice {
     /// The link's client identifier.
     pub(crate) link: Box<str>,
     /// Whether the link sends packs, so that each value needs a new ID.
     pub(crate) packs: bool,
-    at: LinkAt,
+    at: LinkIndex,
     stage: Stage,
     messages: usize,
     bytes: u64,
@@ -163,7 +163,7 @@ enum Stage {
     Done,
 }
 
-impl Slice {
+impl ResendSlice {
     /// Whether a value for `session` must be postponed, because older messages of low priority wait in its
     /// queue.
     pub(crate) fn waits_for(&self, session: SessionKey) -> bool {
@@ -191,7 +191,7 @@ impl Slice {
 impl RetainedSync {
     /// Begins a round of resending retained values, and clears the deadlines that asked for it. Returns the
     /// indexes of the bridges to visit.
-    pub(crate) fn start_round(&mut self, cx: &mut Context<'_>) -> Range<usize> {
+    pub(crate) fn start_round(&mut self, cx: &mut SyncContext<'_>) -> Range<usize> {
         self.deadline = None;
         for bridge in &mut self.bridges {
             bridge.deadline = None;
@@ -202,23 +202,23 @@ impl RetainedSync {
 
     /// Prepares the bridge `at` for resending retained values: adopts a changed list of central brokers, and
     /// enforces the memory limit for differing topics. Returns the bridge's links.
-    pub(crate) fn maintain(&mut self, at: usize, cx: &mut Context<'_>) -> Vec<LinkAt> {
+    pub(crate) fn maintain(&mut self, at: usize, cx: &mut SyncContext<'_>) -> Vec<LinkIndex> {
         let bridge = &mut self.bridges[at];
         bridge.follow_placement(None, cx);
         if bridge.gaps.bytes() > bridge.gap_bytes_max {
             bridge.shrink(cx.journal);
         }
-        (0..bridge.links.len()).map(|link| LinkAt { bridge: at, link }).collect()
+        (0..bridge.links.len()).map(|link| LinkIndex { bridge: at, link }).collect()
     }
 
     /// Begins a *slice*, the link's next portion of retained values to resend. `None`: the link resends
     /// nothing now.
     pub(crate) fn start_slice(
         &mut self,
-        at: LinkAt,
+        at: LinkIndex,
         store_is_full: bool,
-        cx: &mut Context<'_>,
-    ) -> Option<Slice> {
+        cx: &mut SyncContext<'_>,
+    ) -> Option<ResendSlice> {
         let bridge = &mut self.bridges[at.bridge];
         let now = cx.now;
         let link = &mut bridge.links[at.link];
@@ -237,21 +237,33 @@ impl RetainedSync {
             bridge.wake_at(now.mono.plus_millis(SLICE_PAUSE_MILLIS));
         } else {
             let is_low_due = connection.schedule.low.tails.iter().all(|tail| tail.is_reached(cx.queues));
-            let (_, low_tails) = Tail::by_priority(&link.client_id, cx.queues);
+            let (_, low_tails) = QueueTail::by_priority(&link.client_id, cx.queues);
             let low_backlog = low_tails.first().map(|tail| tail.session);
             let is_metered = link.is_metered;
             let wait_millis = link.target_mut().start_deferred(is_metered, now.wall);
             let sweep_at = wait_millis.map(|millis| now.mono.plus_millis(millis));
             let packs = link.packs();
             let link = link.client_id.clone();
-            return Some(Slice { link, packs, at, sweep_at, low_backlog, is_low_due, ..Slice::default() });
+            return Some(ResendSlice {
+                link,
+                packs,
+                at,
+                sweep_at,
+                low_backlog,
+                is_low_due,
+                ..ResendSlice::default()
+            });
         }
         None
     }
 
     /// The next retained value or deletion that a link is to resend in `slice`, its current portion of
     /// limited size. `None`: the portion is full, or nothing more is due.
-    pub(crate) fn next_value(&mut self, slice: &mut Slice, cx: &mut Context<'_>) -> Option<Message> {
+    pub(crate) fn next_value(
+        &mut self,
+        slice: &mut ResendSlice,
+        cx: &mut SyncContext<'_>,
+    ) -> Option<Message> {
         let bridge = &mut self.bridges[slice.at.bridge];
         // First resend the gaps: single topics whose value may differ at the central broker. They come in two
         // stages, the second for those that were postponed for their low priority.
@@ -269,12 +281,12 @@ impl RetainedSync {
 
     /// Records that the retained `value` was queued for resending as `copy`, and keeps its topic scheduled
     /// until the central broker confirms it. `copy` is `None` if the link's queue had no room.
-    pub(crate) fn note_queued(
+    pub(crate) fn record_queued(
         &mut self,
-        slice: &mut Slice,
+        slice: &mut ResendSlice,
         value: &Message,
         copy: Option<&Message>,
-        cx: &mut Context<'_>,
+        cx: &mut SyncContext<'_>,
     ) {
         let Some(copy) = copy else { return slice.end_stage() };
         cx.journal.split_point();
@@ -296,13 +308,13 @@ impl RetainedSync {
             if slice.is_at_gaps() {
                 gap.resends += 1;
             }
-            gap.note_queued(copy);
+            gap.record_queued(copy);
         }
     }
 
     /// Postpones the resend of a retained `value` of low priority until the older messages of that queue have
     /// left.
-    pub(crate) fn postpone(&mut self, slice: &mut Slice, value: &Message, cx: &mut Context<'_>) {
+    pub(crate) fn postpone(&mut self, slice: &mut ResendSlice, value: &Message, cx: &mut SyncContext<'_>) {
         let bridge = &mut self.bridges[slice.at.bridge];
         let link = slice.at.link;
         let central = bridge.central(link);
@@ -327,7 +339,7 @@ impl RetainedSync {
 
     /// Ends one portion of resent retained values. Sets when the link's next portion is due, and which queued
     /// messages must leave before it.
-    pub(crate) fn end_slice(&mut self, slice: &Slice, cx: &mut Context<'_>) {
+    pub(crate) fn end_slice(&mut self, slice: &ResendSlice, cx: &mut SyncContext<'_>) {
         let bridge = &mut self.bridges[slice.at.bridge];
         let now = cx.now.mono;
         bridge.save(cx.journal);
@@ -342,7 +354,7 @@ impl RetainedSync {
         let soon = now.plus_millis(SLICE_PAUSE_MILLIS);
         let due = (!schedule.due.is_empty()).then_some(schedule.due_at.max(soon));
         let next = Mono::earliest([is_sweeping.then_some(soon), due]);
-        let (tails, low_tails) = Tail::by_priority(&slice.link, cx.queues);
+        let (tails, low_tails) = QueueTail::by_priority(&slice.link, cx.queues);
         schedule.tails = if next.is_some() { tails } else { Vec::new() };
         // Schedule values of low priority separately, because a data budget can stop their queue for weeks.
         let low = &mut schedule.low;
@@ -357,7 +369,7 @@ impl RetainedSync {
     }
 }
 
-impl Bridge {
+impl BridgeSync {
     /// Schedules a resend of the topic's retained value, if it may differ at `central` and the link is
     /// connected there.
     pub(super) fn schedule_resend(&mut self, link: usize, central: CentralId, topic: &str, now: Mono) {
@@ -374,7 +386,7 @@ impl Bridge {
 
     /// Schedules a resend of every retained value of the link `at` that may differ at its central broker,
     /// behind the messages that wait now.
-    pub(super) fn schedule_all(&mut self, at: usize, cx: &Context<'_>) {
+    pub(super) fn schedule_all(&mut self, at: usize, cx: &SyncContext<'_>) {
         let central = self.central(at);
         let here = self.gaps.iter().filter(|(id, topic, _)| *id == central && self.forwards(topic));
         let own = here.filter(|(_, topic, _)| self.owner(topic, cx) == Some(at));
@@ -386,15 +398,16 @@ impl Bridge {
         }
         let link = &mut self.links[at];
         if let Some(connection) = &mut link.connection {
-            let (tails, _) = Tail::by_priority(&link.client_id, cx.queues);
-            connection.schedule = Schedule { due, due_at: cx.now.mono, tails, ..Schedule::default() };
+            let (tails, _) = QueueTail::by_priority(&link.client_id, cx.queues);
+            connection.schedule =
+                ResendSchedule { due, due_at: cx.now.mono, tails, ..ResendSchedule::default() };
             self.wake_at(cx.now.mono.plus_millis(SLICE_PAUSE_MILLIS));
         }
     }
 
     /// The retained value or deletion of the first topic that is due for resending. Due topics that have
     /// nothing to send are forgotten on the way, and those that cannot be sent now are postponed.
-    fn next_due(&mut self, link: usize, stage: Stage, cx: &mut Context<'_>) -> Option<Message> {
+    fn next_due(&mut self, link: usize, stage: Stage, cx: &mut SyncContext<'_>) -> Option<Message> {
         let central = self.central(link);
         let now = cx.now;
         loop {
@@ -427,7 +440,7 @@ impl Bridge {
 
     /// Continues the *sweep*, the link's pass over all retained values, and returns the next one to resend.
     /// `None`: the pass is complete, or `slice`, the current portion, has reached a limit.
-    fn next_of_sweep(&mut self, slice: &mut Slice, cx: &Context<'_>) -> Option<Message> {
+    fn next_of_sweep(&mut self, slice: &mut ResendSlice, cx: &SyncContext<'_>) -> Option<Message> {
         let link = slice.at.link;
         let central = self.central(link);
         let sweep = self.links[link].target().sweep.as_ref()?;

@@ -4,11 +4,11 @@
 //! Invariant: such an *outdated* copy has no gap, is in no sweep, and leaves a queue without RETAIN. That
 //! lasts through restarts, until the gateway sends the topic again.
 
-use tidegate_model::link::VIA_PROPERTY;
-use tidegate_model::storage::Space;
+use tidegate_model::bridge::VIA_PROPERTY;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{BrokerConfig, Message, Wall};
 
-use super::{Context, RetainedSync, rows};
+use super::{RetainedSync, SyncContext, rows};
 
 /// When an unpacker's store was last restored from a backup or found damaged. `None`: never, or this broker
 /// was no unpacker then.
@@ -24,7 +24,7 @@ impl RestoredAt {
 
     /// Whether the topic's retained value was unpacked before the store was restored, so that its gateway may
     /// have sent a newer one.
-    pub(super) fn is_value_outdated(self, topic: &str, cx: &Context<'_>) -> bool {
+    pub(super) fn is_value_outdated(self, topic: &str, cx: &SyncContext<'_>) -> bool {
         self.0.is_some() && cx.values.get(topic).is_some_and(|value| self.is_outdated(value, cx.limits))
     }
 }
@@ -32,14 +32,14 @@ impl RestoredAt {
 impl RetainedSync {
     /// Stops an unpacker from resending the retained values that it has from its gateways. Its store has lost
     /// changes, so they could replace newer values at a central broker.
-    pub(super) fn distrust_copies(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn distrust_copies(&mut self, cx: &mut SyncContext<'_>) {
         let values = cx.values;
         let limits = cx.limits;
         if limits.unpack.is_empty() && !values.iter_after(None).any(|value| is_copy(value, limits)) {
             return;
         }
         self.set_restored_at(RestoredAt(Some(cx.now.wall)));
-        cx.journal.put(Space::Broker, rows::RESTORED.into(), rows::encode_time(cx.now.wall));
+        cx.journal.put(RowSpace::Broker, rows::RESTORED.into(), rows::encode_time(cx.now.wall));
         let is_own = |topic: &str| match values.get(topic) {
             Some(value) => !is_copy(value, limits),
             None => !limits.may_come_in_pack(topic),

@@ -10,13 +10,13 @@
 //! ```
 //! Numbers are varints, and texts and lists begin with their lengths. A bridge without a readable row is new.
 
-use tidegate_model::link::retained::RetainedRule;
+use tidegate_model::bridge::retained::RetainedRule;
 use tidegate_model::varint::{put_bytes, put_varint, take_varint};
 use tidegate_model::{QueueId, Wall};
 
 use super::RetainedSync;
-use super::bridge::{Bridge, Link, Sweep, Target};
-use super::gaps::{CentralId, Change};
+use super::bridge::{BridgeSync, CentralBrokerSync, LinkSync, SweepProgress};
+use super::gaps::{CentralId, RetainedChange};
 use super::restored::RestoredAt;
 use super::sweep_pause::SweepPause;
 use crate::journal::fields::{put_list, take_list, take_text};
@@ -40,7 +40,7 @@ pub(super) fn inbound_key(bridge: &str, topic: &str) -> Box<[u8]> {
     [INBOUND, bridge.as_bytes(), &[0], topic.as_bytes()].concat().into()
 }
 
-pub(super) fn encode_gap(change: Change) -> Box<[u8]> {
+pub(super) fn encode_gap(change: RetainedChange) -> Box<[u8]> {
     let mut out = vec![VERSION, change.is_deletion.into()];
     put_varint(&mut out, change.queue.map_or(0, |queue| queue.0.into()));
     out.into()
@@ -54,7 +54,7 @@ pub(super) fn encode_time(at: Wall) -> Box<[u8]> {
 
 /// Encodes a bridge's rules, central brokers and links for the store, so that a restart can tell which
 /// retained values to resend.
-pub(super) fn encode_bridge(bridge: &Bridge) -> Box<[u8]> {
+pub(super) fn encode_bridge(bridge: &BridgeSync) -> Box<[u8]> {
     let mut out = vec![VERSION];
     put_list(&mut out, &bridge.rules, |out, rule| {
         put_bytes(out, rule.filter.as_bytes());
@@ -74,10 +74,10 @@ pub(super) fn encode_bridge(bridge: &Bridge) -> Box<[u8]> {
         put_target(out, &link.primary);
         put_list(out, link.standby.as_slice(), put_target);
     });
-    for target in bridge.links.iter().flat_map(Link::targets) {
+    for target in bridge.links.iter().flat_map(LinkSync::targets) {
         put_list(&mut out, target.sweep_due.as_slice(), |out, at| put_varint(out, at.0));
     }
-    for target in bridge.links.iter().flat_map(Link::targets) {
+    for target in bridge.links.iter().flat_map(LinkSync::targets) {
         put_varint(&mut out, target.pause.doublings.into());
     }
     out.into()
@@ -102,7 +102,7 @@ impl RetainedSync {
             let is_deletion = take_varint(&mut rest)? != 0;
             let queue = Some(QueueId(take_varint(&mut rest)?.try_into().ok()?)).filter(|queue| queue.0 != 0);
             let at = self.bridge_named(name);
-            let change = Change { is_deletion, is_stored: true, queue };
+            let change = RetainedChange { is_deletion, is_stored: true, queue };
             let topic = std::str::from_utf8(topic).ok()?;
             self.bridges[at].gaps.insert(u64::from_be_bytes(*central), topic, change);
         } else {
@@ -116,7 +116,7 @@ impl RetainedSync {
 
 /// Fills `bridge` with the rules, central brokers and links from its stored row. `None`: the row cannot be
 /// read.
-fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
+fn decode_bridge(bridge: &mut BridgeSync, mut input: &[u8]) -> Option<()> {
     let input = &mut input;
     let rules = take_list(input, |input| {
         let filter = take_text(input)?;
@@ -126,14 +126,14 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
     let list = take_list(input, |input| Some((take_text(input)?, take_varint(input)?.try_into().ok()?)))?;
     let centrals = take_list(input, |input| Some((take_varint(input)?, take_varint(input)? != 0)))?;
     bridge.links = take_list(input, |input| {
-        let link = Link::new(take_text(input)?, take_target(input)?);
-        Some(Link { standby: take_list(input, take_target)?.pop(), ..link })
+        let link = LinkSync::new(take_text(input)?, take_target(input)?);
+        Some(LinkSync { standby: take_list(input, take_target)?.pop(), ..link })
     })?;
     // Read the remaining fields as optional: an older row may end here, or after the next part.
-    for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {
+    for target in bridge.links.iter_mut().flat_map(LinkSync::targets_mut) {
         target.sweep_due = take_list(input, take_varint).and_then(|mut at| at.pop()).map(Wall);
     }
-    for target in bridge.links.iter_mut().flat_map(Link::targets_mut) {
+    for target in bridge.links.iter_mut().flat_map(LinkSync::targets_mut) {
         target.pause.doublings = take_varint(input).and_then(|count| count.try_into().ok()).unwrap_or(0);
     }
     bridge.rules = rules;
@@ -144,20 +144,20 @@ fn decode_bridge(bridge: &mut Bridge, mut input: &[u8]) -> Option<()> {
     Some(())
 }
 
-fn put_target(out: &mut Vec<u8>, target: &Target) {
+fn put_target(out: &mut Vec<u8>, target: &CentralBrokerSync) {
     put_varint(out, target.central);
     out.extend([target.sweep.is_some(), target.is_deferred, target.resumes].map(u8::from));
     put_list(out, target.pause.since.as_slice(), |out, at| put_varint(out, at.0));
 }
 
-fn take_target(input: &mut &[u8]) -> Option<Target> {
+fn take_target(input: &mut &[u8]) -> Option<CentralBrokerSync> {
     let central = take_varint(input)?;
     let mut flag = || Some(take_varint(input)? != 0);
-    let sweep = flag()?.then(Sweep::default);
+    let sweep = flag()?.then(SweepProgress::default);
     let is_deferred = flag()?;
     let resumes = flag()?;
     let pause = SweepPause { since: take_list(input, take_varint)?.pop().map(Wall), doublings: 0 };
-    Some(Target { central, sweep, is_deferred, resumes, pause, ..Target::new(central) })
+    Some(CentralBrokerSync { central, sweep, is_deferred, resumes, pause, ..CentralBrokerSync::new(central) })
 }
 
 fn split_name(key: &[u8]) -> Option<(&str, &[u8])> {

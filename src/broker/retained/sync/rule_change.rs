@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_model::link::retained::RetainedRule;
+use tidegate_model::bridge::retained::RetainedRule;
 
 /// The rules of a bridge before and after a change.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(super) struct RuleChange<'a> {
 
 /// Where two lists of rules send the retained value of one topic. `None`: nowhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Move {
+pub(super) struct TargetChange {
     pub(super) from: Option<u64>,
     pub(super) to: Option<u64>,
 }
@@ -34,11 +34,11 @@ impl<'a> RuleChange<'a> {
     }
 
     /// How the change moves the topic. `None`: its value goes where it went before.
-    pub(super) fn move_of(&self, topic: &str) -> Option<Move> {
+    pub(super) fn move_of(&self, topic: &str) -> Option<TargetChange> {
         self.changed.first_match(topic)?;
         let from = self.old.first_match(topic).and_then(|rule| rule.target);
         let to = self.new.first_match(topic).and_then(|rule| rule.target);
-        (from != to).then_some(Move { from, to })
+        (from != to).then_some(TargetChange { from, to })
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
             let new = [&head[..], &added, &tail].concat();
             let change = RuleChange::new(&old, &new);
             for topic in TOPICS {
-                let expected = Move { from: target_of(&old, topic), to: target_of(&new, topic) };
+                let expected = TargetChange { from: target_of(&old, topic), to: target_of(&new, topic) };
                 prop_assert_eq!(change.move_of(topic), Some(expected).filter(|it| it.from != it.to), "{}", topic);
             }
         }

@@ -42,14 +42,14 @@ impl SweepPause {
 
 #[cfg(test)]
 mod tests {
-    use super::super::bridge::Target;
+    use super::super::bridge::CentralBrokerSync;
     use super::*;
 
     const DAY_SECS: u64 = 86_400;
 
     /// The seconds of one day at which all values are resent. At some seconds a login finds no session.
     fn resends(is_metered: bool, has_login: impl Fn(u64) -> bool) -> Vec<u64> {
-        let mut target = Target::default();
+        let mut target = CentralBrokerSync::default();
         let mut seconds = Vec::new();
         for second in 0..DAY_SECS {
             let now = Wall(0).plus_secs(second);

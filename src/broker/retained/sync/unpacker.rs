@@ -5,24 +5,24 @@
 //! 1. The gateway's link sends a *last* pack, until it has a receipt. The gateway records its deletions
 //!    meanwhile, as gaps of the unpacker.
 //! 2. The unpacker sends that receipt when it has sent all that it has of these topics, and will resend none
-//!    ([`Handover`]).
+//!    ([`UnpackerHandover`]).
 //! 3. The gateway sends all values and those deletions again.
 
 use tidegate_model::SessionKey;
-use tidegate_model::link::placement::fnv;
+use tidegate_model::bridge::placement::fnv;
 
-use super::bridge::{Bridge, Link};
-use super::gaps::{CentralId, Change};
-use super::resend::Tail;
-use super::{Context, RetainedSync};
+use super::bridge::{BridgeSync, LinkSync};
+use super::gaps::{CentralId, RetainedChange};
+use super::resend::QueueTail;
+use super::{RetainedSync, SyncContext};
 
 /// An unpacker's progress in sending out its remaining retained values of a gateway that has stopped packing.
 /// Afterwards only the gateway sends these topics.
 #[derive(Debug, Default)]
-pub(crate) struct Handover {
+pub(crate) struct UnpackerHandover {
     /// Where the link's queues ended when the unpacker stopped resending the gateway's retained values.
     /// `None`: the central broker has not confirmed all of them yet.
-    tails: Option<Vec<Tail>>,
+    tails: Option<Vec<QueueTail>>,
 }
 
 // The methods that run on the unpacker.
@@ -32,10 +32,10 @@ impl RetainedSync {
     /// session `key` has no copy of them queued. Call it until it returns `true`.
     pub(crate) fn hand_over(
         &mut self,
-        handover: &mut Handover,
+        handover: &mut UnpackerHandover,
         key: SessionKey,
         parent: &str,
-        cx: &mut Context<'_>,
+        cx: &mut SyncContext<'_>,
     ) -> bool {
         let Some(at) = self.link_of(cx.queues.session(key)) else { return true };
         let bridge = &mut self.bridges[at.bridge];
@@ -53,7 +53,7 @@ impl RetainedSync {
                 }
             }
             // Record the ends of the link's queues, since a copy of a confirmed value may still be queued.
-            handover.tails = Some(Tail::all_of(&bridge.links[at.link].client_id, cx.queues));
+            handover.tails = Some(QueueTail::all_of(&bridge.links[at.link].client_id, cx.queues));
         }
         handover.tails.iter().flatten().all(|tail| tail.is_reached(cx.queues))
     }
@@ -69,7 +69,7 @@ impl RetainedSync {
     }
 }
 
-impl Link {
+impl LinkSync {
     /// The ID under which the link's unpacker is tracked like a central broker, to record deletions of
     /// retained values. It is in use from when the link stops packing until the unpacker confirms that it has
     /// finished.
@@ -78,10 +78,10 @@ impl Link {
     }
 }
 
-impl Bridge {
+impl BridgeSync {
     /// Starts to record deletions of retained values for a link that has stopped packing. Its unpacker may
     /// still publish older values, so the deletions are sent again when it has finished.
-    pub(super) fn await_unpacker(&mut self, link: usize, cx: &mut Context<'_>) {
+    pub(super) fn await_unpacker(&mut self, link: usize, cx: &mut SyncContext<'_>) {
         let unpacker = self.links[link].unpacker();
         let primary = self.links[link].primary.central;
         if !self.gaps.has_central(unpacker) {
@@ -92,11 +92,12 @@ impl Bridge {
 
     /// Records an expired retained value as a deletion for each link that has stopped packing, and whose
     /// unpacker has not finished. The unpacker may still publish an older value that does not expire.
-    pub(super) fn note_expiry_for_unpackers(&mut self, topic: &str, cx: &mut Context<'_>) {
+    pub(super) fn record_expiry_for_unpackers(&mut self, topic: &str, cx: &mut SyncContext<'_>) {
         for link in 0..self.links.len() {
             let unpacker = self.links[link].unpacker();
             if self.gaps.has_central(unpacker) && self.syncs(topic) {
-                let change = Change { is_deletion: true, is_stored: cx.is_stored(topic), queue: None };
+                let change =
+                    RetainedChange { is_deletion: true, is_stored: cx.is_stored(topic), queue: None };
                 let has_room = self.has_room_for_gap(cx);
                 self.open(unpacker, topic, change, has_room, cx.journal);
             }
@@ -106,13 +107,13 @@ impl Bridge {
     /// After the link has stopped packing, resends all retained values and deletions that its unpacker may
     /// have overwritten with older ones, and stops waiting for that unpacker. Does nothing if the link does
     /// not wait for one.
-    pub(super) fn resend_after_unpacker(&mut self, link: usize, cx: &mut Context<'_>) {
+    pub(super) fn resend_after_unpacker(&mut self, link: usize, cx: &mut SyncContext<'_>) {
         let unpacker = self.links[link].unpacker();
         if !self.gaps.has_central(unpacker) {
             return;
         }
         let deleted: Vec<String> = self.gaps.below(unpacker, "").map(str::to_owned).collect();
-        let mut reopen = |topic: &str, cx: &mut Context<'_>| {
+        let mut reopen = |topic: &str, cx: &mut SyncContext<'_>| {
             if self.owner(topic, cx) == Some(link) {
                 self.reopen_overtaken(link, topic, cx);
             }

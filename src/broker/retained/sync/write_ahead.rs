@@ -12,10 +12,10 @@
 //!
 //! Bound: [`DEFERRED_BYTES_MAX`] of QoS 0 messages that wait with such a change.
 
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 use tidegate_model::{Message, Mono};
 
-use super::{Context, RetainedSync, rows};
+use super::{RetainedSync, SyncContext, rows};
 use crate::journal::{CommitPoint, Journal};
 use crate::session::Session;
 
@@ -28,7 +28,7 @@ const DEFERRED_BYTES_MAX: usize = 1 << 20;
 
 /// Keeps a changed retained value from leaving for a bridge until a restart would resend its topic.
 #[derive(Debug)]
-pub(super) struct WriteAhead {
+pub(super) struct WriteAheadGate {
     /// The disk write that must be complete before a message with RETAIN may leave for a bridge.
     leaves_at: CommitPoint,
     /// When the row that makes a restart resend all retained values is to be removed. `None`: this process
@@ -42,7 +42,7 @@ pub(super) struct WriteAhead {
     deferred: (usize, CommitPoint),
 }
 
-impl Default for WriteAhead {
+impl Default for WriteAheadGate {
     fn default() -> Self {
         Self {
             leaves_at: CommitPoint::PAST,
@@ -55,7 +55,7 @@ impl Default for WriteAhead {
 
 /// What becomes of a QoS 0 message that may have to wait for a commit.
 #[derive(Debug)]
-pub(crate) enum Deferral {
+pub(crate) enum Qos0Deferral {
     /// The message leaves when this commit point is durable, behind the session's earlier deliveries.
     Until(CommitPoint),
     /// The QoS 0 message is dropped, because too many already wait for a disk write.
@@ -65,7 +65,7 @@ pub(crate) enum Deferral {
 impl RetainedSync {
     /// Has all values resent, because a restored or damaged store lacks changes that any central broker may
     /// have got. To be called when all rows are restored.
-    pub(crate) fn note_lost_history(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn on_lost_history(&mut self, cx: &mut SyncContext<'_>) {
         self.distrust_copies(cx);
         if self.is_unused() {
             return;
@@ -74,14 +74,14 @@ impl RetainedSync {
             bridge.gaps.expect_strays_everywhere();
         }
         self.write_ahead.was_interrupted = true;
-        cx.journal.put(Space::Broker, rows::MARKER.into(), [rows::VERSION].into());
+        cx.journal.put(RowSpace::Broker, rows::MARKER.into(), [rows::VERSION].into());
     }
 
     /// Removes the row that makes a restart resend all retained values. The store writes all earlier changes
     /// first, so the row is no longer needed.
-    pub(crate) fn remove_marker(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn remove_marker(&mut self, cx: &mut SyncContext<'_>) {
         if self.write_ahead.marked_until.take().is_some() {
-            cx.journal.delete(Space::Broker, rows::MARKER.into());
+            cx.journal.delete(RowSpace::Broker, rows::MARKER.into());
         }
     }
 
@@ -101,7 +101,7 @@ impl RetainedSync {
         message: &Message,
         retain: bool,
         journal: &Journal,
-    ) -> Option<Deferral> {
+    ) -> Option<Qos0Deferral> {
         let waits =
             session.has_waiting_deliveries() || retain && !journal.is_durable(self.write_ahead.leaves_at);
         // Defer nothing within a transaction, whose messages wait for its commit anyway.
@@ -111,22 +111,22 @@ impl RetainedSync {
         let (bytes, until) = self.write_ahead.deferred;
         let bytes = if journal.is_durable(until) { 0 } else { bytes };
         if bytes > DEFERRED_BYTES_MAX {
-            return Some(Deferral::Dropped);
+            return Some(Qos0Deferral::Dropped);
         }
         self.write_ahead.deferred = (bytes + message.memory(), journal.all());
-        Some(Deferral::Until(self.write_ahead.leaves_at))
+        Some(Qos0Deferral::Until(self.write_ahead.leaves_at))
     }
 
     /// Keeps a retained value that has just changed from leaving for a bridge until it is on disk. With
     /// `uses_marker` it waits only for the *marker*, a row that makes a restart resend all values, and that
     /// many changes share.
-    pub(super) fn write_ahead(&mut self, uses_marker: bool, cx: &mut Context<'_>) {
+    pub(super) fn write_ahead(&mut self, uses_marker: bool, cx: &mut SyncContext<'_>) {
         if uses_marker {
             let until = cx.now.mono.plus_millis(QUIET_MILLIS);
             if self.write_ahead.marked_until.replace(until).is_some() {
                 return;
             }
-            cx.journal.put(Space::Broker, rows::MARKER.into(), [rows::VERSION].into());
+            cx.journal.put(RowSpace::Broker, rows::MARKER.into(), [rows::VERSION].into());
             self.wake_at(until);
         }
         self.write_ahead.leaves_at = cx.journal.all();
@@ -134,7 +134,7 @@ impl RetainedSync {
 
     /// Removes the row that makes a restart resend all retained values, if no change has needed it for
     /// [`QUIET_MILLIS`].
-    pub(super) fn expire_marker(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn expire_marker(&mut self, cx: &mut SyncContext<'_>) {
         match self.write_ahead.marked_until {
             Some(until) if until > cx.now.mono => self.wake_at(until),
             _ => self.remove_marker(cx),
@@ -143,7 +143,7 @@ impl RetainedSync {
 
     /// Schedules a resend of every forwarded retained value, if the previous process may have forwarded
     /// changes that the store lacks.
-    pub(super) fn resend_after_crash(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn resend_after_crash(&mut self, cx: &mut SyncContext<'_>) {
         if !std::mem::take(&mut self.write_ahead.was_interrupted) {
             return;
         }
@@ -156,7 +156,7 @@ impl RetainedSync {
             });
         }
         if self.write_ahead.marked_until.is_none() {
-            cx.journal.delete(Space::Broker, rows::MARKER.into());
+            cx.journal.delete(RowSpace::Broker, rows::MARKER.into());
         }
     }
 }

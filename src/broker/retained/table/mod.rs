@@ -26,7 +26,7 @@ use memchr::memchr;
 use tidegate_model::memory::heap_bytes;
 use tidegate_model::{BrokerConfig, Message, Wall, topic};
 
-use crate::demand::Growth;
+use crate::demand::TableGrowth;
 use crate::router::reserve_one;
 
 /// The most topics that one call of [`RetainedTable::matching_after`] examines, whether they match or not.
@@ -82,7 +82,7 @@ pub struct RetainedTable {
     growth_bytes_max: u64,
     bytes: u64,
     /// The room that large commits still need. It counts against the limits, and is never negative.
-    pub(super) reserved: Growth,
+    pub(super) reserved: TableGrowth,
     /// The bytes of the restored messages, with the lowest overhead that any release has charged.
     restored_bytes: u64,
     /// Topics that the limits neither count nor reject.
@@ -104,7 +104,7 @@ impl RetainedTable {
             bytes_max: limits.retained_bytes_max,
             growth_bytes_max: limits.retained_growth_bytes_max(),
             bytes: 0,
-            reserved: Growth::default(),
+            reserved: TableGrowth::default(),
             restored_bytes: 0,
             exempt: BTreeSet::new(),
             slots: Vec::new(),
@@ -184,23 +184,23 @@ impl RetainedTable {
             bytes + self.reserved.bytes as u64 > self.bytes_max && Self::cost(message) > freed;
         let is_near_limit = may_lack_slot || may_lack_bytes;
         if is_near_limit && !self.exempt.contains(message.topic()) {
-            self.check_limits(Growth::default().with(freed, Self::cost(message)), is_new)?;
+            self.check_limits(TableGrowth::default().with(freed, Self::cost(message)), is_new)?;
         }
         Ok(bytes)
     }
 
     /// Whether a message of this [`cost`](Self::cost) would fit under a topic that has none yet.
     pub(crate) fn has_room_for_new_topic(&self, cost: u64) -> bool {
-        self.allows(Growth::default().with(0, cost), true)
+        self.allows(TableGrowth::default().with(0, cost), true)
     }
 
     /// Whether the limits allow this `growth`, whose last step makes a message larger or `adds_topic`.
-    pub(super) fn allows(&self, growth: Growth, adds_topic: bool) -> bool {
+    pub(super) fn allows(&self, growth: TableGrowth, adds_topic: bool) -> bool {
         self.check_limits(growth, adds_topic).is_ok()
     }
 
     /// See [`allows`](Self::allows). Exempt topics do not count.
-    fn check_limits(&self, growth: Growth, adds_topic: bool) -> Result<(), RetainedLimit> {
+    fn check_limits(&self, growth: TableGrowth, adds_topic: bool) -> Result<(), RetainedLimit> {
         let growth = growth + self.reserved;
         let topics = (self.counted_messages() as u64).saturating_add_signed(growth.topics);
         if adds_topic && topics > self.messages_max as u64 {

@@ -1,7 +1,7 @@
 //! Every way by which a message reaches a client. A new way gets a line in [`WAYS`].
 
 use tidegate_model::limits::WHOLE_DISK;
-use tidegate_model::pack::{self, Head, Item, Writer};
+use tidegate_model::pack::{self, MessageToPack, PackHead, Writer};
 use tidegate_model::selector::Selector;
 use tidegate_model::{Durability, QueueDef, TopicRule};
 
@@ -226,9 +226,14 @@ impl Scene {
     fn unpacked(&mut self) {
         self.rig.subscribe(self.reader, "#", ONE);
         self.reload();
-        let mut writer = Writer::new(&Head::default());
+        let mut writer = Writer::new(&PackHead::default());
         writer
-            .push(&Item { topic: "secret/a", payload: PAYLOAD.as_bytes(), qos: ONE, ..Item::default() })
+            .push(&MessageToPack {
+                topic: "secret/a",
+                payload: PAYLOAD.as_bytes(),
+                qos: ONE,
+                ..MessageToPack::default()
+            })
             .unwrap();
         let packed = writer.finish(pack::PACK_BYTES_MAX).unwrap().bytes;
         let head = MessageHead { qos: ONE, published: self.rig.now().wall, ..MessageHead::default() };

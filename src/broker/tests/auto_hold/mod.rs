@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use tidegate_model::storage::{Committed, Op, Space};
+use tidegate_model::storage::{CommitReceipt, Op, RowSpace};
 
 use super::hold::{PUBLISHER, World};
 use super::*;
@@ -64,7 +64,7 @@ struct Site {
     refuses_at: usize,
     publishers: Vec<Publisher>,
     uplink: VecDeque<(u64, DeliveryId)>,
-    card: VecDeque<(u64, Committed)>,
+    card: VecDeque<(u64, CommitReceipt)>,
     releases: VecDeque<(u64, (ConnId, ReplyTag))>,
     millis: u64,
     outcome: Outcome,
@@ -115,7 +115,8 @@ impl Site {
             }
             if let Some(batch) = self.world.round() {
                 self.outcome.commits += u64::from(batch.urgent);
-                self.card.push_back((self.millis + self.commit_millis, Committed::through_batch(batch.id)));
+                self.card
+                    .push_back((self.millis + self.commit_millis, CommitReceipt::through_batch(batch.id)));
             }
             for effect in std::mem::take(&mut self.world.effects) {
                 self.receive(effect);
@@ -416,7 +417,7 @@ fn a_retained_value_that_changes_often_is_written_every_ten_seconds_unless_someb
             world.wait(1000);
             let Some(batch) = world.round() else { continue };
             assert!(
-                matches!(&batch.ops[..], [Op::Put { space: Space::Retained, value, .. }] if value.ends_with(&[second]))
+                matches!(&batch.ops[..], [Op::Put { space: RowSpace::Retained, value, .. }] if value.ends_with(&[second]))
             );
             written += 1;
         }

@@ -1,6 +1,6 @@
 use super::*;
-use crate::NotNow;
-use crate::queue::flow_control::Wait;
+use crate::DeferredCommand;
+use crate::queue::flow_control::ConsumerWait;
 
 /// Memory for queues in these tests: a queue without a copy in the store may have a fifth of the half of it.
 const MEMORY: usize = 2 << 20;
@@ -16,7 +16,7 @@ struct Publisher {
     topic: &'static str,
     size: usize,
     qos: Qos,
-    held: Option<(Box<ClientCommand>, Wait)>,
+    held: Option<(Box<ClientCommand>, ConsumerWait)>,
     sent: usize,
 }
 
@@ -40,7 +40,7 @@ impl Publisher {
             }
         };
         let handled = rig.broker.handle_or_wait(self.conn, command, false, rig.now());
-        let wait = |later: NotNow| (later.command, later.consumer.expect("it waits for a consumer"));
+        let wait = |later: DeferredCommand| (later.command, later.consumer.expect("it waits for a consumer"));
         self.held = handled.not_now().map(wait);
         rig.turn();
         if self.qos == Qos::ExactlyOnce && self.held.is_none() {

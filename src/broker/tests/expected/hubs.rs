@@ -1,6 +1,6 @@
 //! One client that publishes for several sensors.
 
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 
 use super::*;
 
@@ -122,7 +122,7 @@ fn removed_sensors_leave_nothing_behind() {
 fn a_row_of_an_earlier_release_belongs_to_the_first_rule_of_its_name() {
     let mut rig = Rig::new();
     let journal = &mut rig.broker.dispatcher.journal;
-    journal.put(Space::Broker, b"expected/hub"[..].into(), START.0.to_le_bytes().into());
+    journal.put(RowSpace::Broker, b"expected/hub"[..].into(), START.0.to_le_bytes().into());
     rig.turn();
 
     rig.kill_and_restart(1);

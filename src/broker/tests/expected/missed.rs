@@ -1,7 +1,7 @@
 //! States that find no room in a queue or on the disk.
 
 use tidegate_model::expected::MISSED_QUEUES_MAX;
-use tidegate_model::storage::Room;
+use tidegate_model::storage::MessageSpace;
 use tidegate_model::{Capacity, Overflow, QueueLimits};
 
 use super::*;
@@ -168,7 +168,7 @@ fn first_states_on_a_full_disk(devices: &[ExpectedDevice]) -> (Rig, ConnId) {
     rig.subscribe(panel, "alive/#", Qos::AtLeastOnce);
     expect(&mut rig, devices);
 
-    let room = Room { used: 100 << 20, total: 100 << 20, reserve: 16 << 10 };
+    let room = MessageSpace { used: 100 << 20, total: 100 << 20, reserve: 16 << 10 };
     rig.broker.store_event(StoreEvent::Room(None, Some(room)), rig.now());
     rig.advance_secs(WITHIN_SECS);
     assert_eq!(rig.drain(panel).len(), devices.len());

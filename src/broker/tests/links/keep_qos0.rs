@@ -1,6 +1,6 @@
 //! QoS 0 messages in the queue of a bridge.
 
-use tidegate_model::link::keep_qos0::KeepQos0;
+use tidegate_model::bridge::topic_flag::TopicFlagRules;
 use tidegate_model::{Capacity, Durability, QueueLimits, TopicRule};
 
 use super::*;
@@ -8,8 +8,8 @@ use super::*;
 /// The bridge forwards `a/#`, `b` and `$SYS/#`, and keeps QoS 0 of all but `b`.
 fn keeping(limits: BrokerConfig) -> (Rig, ConnId) {
     let mut rig = Rig::with(limits);
-    let keep_qos0 = KeepQos0::new([("a/#", true), ("b", false), ("$SYS/#", true)]);
-    rig.prepare(&[LinkSession { keep_qos0, ..session(UP, &["a/#", "b", "$SYS/#"]) }]);
+    let keep_qos0 = TopicFlagRules::new([("a/#", true), ("b", false), ("$SYS/#", true)]);
+    rig.prepare(&[LinkSessionConfig { keep_qos0, ..session(UP, &["a/#", "b", "$SYS/#"]) }]);
     let device = rig.transient("device");
     (rig, device)
 }
@@ -103,7 +103,7 @@ fn qos_0_that_finds_no_room_is_dropped_for_the_bridge_alone_and_counted() {
         let message = rig.message("a/x", "second", Qos::AtMostOnce, false);
         let command = ClientCommand::Publish(PublishRequest { tag: ReplyTag(0), message });
         let handled = rig.broker.handle_or_wait(device, command, true, rig.now());
-        assert!(matches!(handled, crate::Handled::Done), "{handled:?}");
+        assert!(matches!(handled, crate::CommandOutcome::Done), "{handled:?}");
         rig.turn();
         assert_eq!(rig.payloads(display), ["first", "second"]);
         assert_eq!((rig.queue(UP).messages, rig.queue(UP).counters.dropped_new), (1, 1));

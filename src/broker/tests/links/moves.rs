@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use tidegate_access::Identity;
-use tidegate_model::limits::{BridgeQueueTable, LimitKey, QueueRule};
+use tidegate_model::limits::{BridgeQueueLimits, LimitKey, QueueRule};
 use tidegate_model::{Durability, Overflow, QueueDef, QueueLimits, Random, TopicRule};
 
 use super::*;
@@ -57,7 +57,7 @@ impl Site {
             limits: limits(),
             ..QueueDef::default()
         });
-        let bridge_queues = [None, Some(Priority::High)].map(|priority| BridgeQueueTable {
+        let bridge_queues = [None, Some(Priority::High)].map(|priority| BridgeQueueLimits {
             bridge: None,
             priority,
             keys: vec![LimitKey::Messages, LimitKey::Bytes, LimitKey::Overflow],
@@ -84,7 +84,7 @@ impl Site {
 
     fn prepare_bridges(&mut self) {
         let [normal, high] = with_urgent();
-        let normal = LinkSession { filters: session(UP, &["a/#", "m"]).filters, ..normal };
+        let normal = LinkSessionConfig { filters: session(UP, &["a/#", "m"]).filters, ..normal };
         self.rig.prepare(&[normal, high, session("$bridge/other", &["a/#"])]);
     }
 
@@ -157,7 +157,7 @@ impl Site {
         assert_eq!(left, joined, "a move from {source} to {target} has dropped messages");
         assert_eq!(left.len() as u64, worked.done, "a move from {source} to {target}");
         if worked.error.is_none() {
-            let in_flight = if source == "jobs" { self.rig.queue("$queue/jobs").inflight } else { 0 };
+            let in_flight = if source == "jobs" { self.rig.queue("$queue/jobs").in_flight } else { 0 };
             assert_eq!(self.rig.broker.messages_in(source), Ok(in_flight.into()), "{source} is not moved");
         }
         worked.error

@@ -26,7 +26,7 @@ fn numbers(wanted: impl Fn(usize) -> bool) -> Vec<String> {
 }
 
 impl Rig {
-    fn unmatched(&self) -> Vec<tidegate_model::status::NoRule> {
+    fn unmatched(&self) -> Vec<tidegate_model::status::RemovedRuleBacklog> {
         self.broker.bridges(self.now().wall).filter_map(|bridge| bridge.no_rule).collect()
     }
 
@@ -123,7 +123,7 @@ fn the_name_of_a_bridge_stands_for_the_queues_of_all_priorities() {
     assert_eq!(rig.move_all("aside", Some("up")), Ok(4));
     assert_eq!(rig.peek("up:high"), ["1", "3"]);
     rig.prepare(&[]);
-    assert_eq!(rig.broker.delete_link_queue("up", rig.now()), Some(Ok(4)));
+    assert_eq!(rig.broker.delete_bridge_queue("up", rig.now()), Some(Ok(4)));
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn random_changes_of_rules_lose_nothing_and_are_counted_exactly() {
         let mut model = Model { rules: TOPICS.to_vec(), ..Model::default() };
         rig.prepare(&[session(UP, &model.rules)]);
         for step in 0..60u64 {
-            let choice = tidegate_model::link::placement::fnv(format!("{seed} {step} .").as_bytes()) >> 16;
+            let choice = tidegate_model::bridge::placement::fnv(format!("{seed} {step} .").as_bytes()) >> 16;
             let amount = choice / 8 % 40;
             match choice % 8 {
                 0..=2 => {

@@ -2,14 +2,14 @@
 
 mod transactions;
 
+use tidegate_model::bridge::topic_flag::TopicFlagRules;
 use tidegate_model::limits::{DEAD_LETTERS, QueueRule, WHOLE_DISK};
-use tidegate_model::link::keep_qos0::KeepQos0;
-use tidegate_model::pack::{self, Head, Item, Writer};
-use tidegate_model::storage::Room;
+use tidegate_model::pack::{self, MessageToPack, PackHead, Writer};
+use tidegate_model::storage::MessageSpace;
 use tidegate_model::{Capacity, Durability, Overflow, QueueLimits, TopicRule};
 
 use super::*;
-use crate::links::LinkSession;
+use crate::bridges::LinkSessionConfig;
 
 const T: TransactionId = TransactionId(1);
 const TAG: ReplyTag = ReplyTag(1);
@@ -64,8 +64,8 @@ impl Scene {
     /// Watches the queue of an offline bridge that keeps QoS 0 of `site/kept/#` instead.
     fn watch_bridge(&mut self) {
         self.queue = links::UP;
-        let keep_qos0 = KeepQos0::new([("site/kept/#", true)]);
-        self.rig.prepare(&[LinkSession { keep_qos0, ..links::session(links::UP, &["site/kept/#"]) }]);
+        let keep_qos0 = TopicFlagRules::new([("site/kept/#", true)]);
+        self.rig.prepare(&[LinkSessionConfig { keep_qos0, ..links::session(links::UP, &["site/kept/#"]) }]);
     }
 
     fn message(&self, topic: &str, bytes: usize) -> Message {
@@ -162,14 +162,14 @@ impl Scene {
 }
 
 fn pack_of(messages: &[Message]) -> Message {
-    let mut writer = Writer::new(&Head { queue: "dc".into(), ..Head::default() });
+    let mut writer = Writer::new(&PackHead { queue: "dc".into(), ..PackHead::default() });
     for message in messages {
-        let item = Item {
+        let item = MessageToPack {
             topic: message.topic(),
             payload: message.payload(),
             qos: message.qos(),
             retain: message.retain(),
-            ..Item::default()
+            ..MessageToPack::default()
         };
         writer.push(&item).unwrap();
     }
@@ -348,7 +348,7 @@ fn if_only_a_stalled_session_would_get_it() {
     let limits = BrokerConfig { stalled_sessions_give_way: true, ..BrokerConfig::default() };
     let stall = |scene: &mut Scene| {
         scene.put("site/app/old", &[20_000; 200]);
-        let room = Room { used: 58 << 20, total: 60 << 20, reserve: 2 << 20 };
+        let room = MessageSpace { used: 58 << 20, total: 60 << 20, reserve: 2 << 20 };
         scene.store_event(StoreEvent::Room(None, Some(room)));
         scene.rig.advance_secs(1);
     };
@@ -392,7 +392,7 @@ fn a_commit_that_fills_the_disk_is_accepted_whole() {
         for sender in [Sender::Transaction, Sender::PackOfClient] {
             let mut scene =
                 Scene::new(sender, with_queue(QueueLimits { overflow, ..QueueLimits::default() }));
-            let room = Room { used: 990_000, total: 1_000_000, reserve: 1 << 20 };
+            let room = MessageSpace { used: 990_000, total: 1_000_000, reserve: 1 << 20 };
             scene.store_event(StoreEvent::Room(None, Some(room)));
             scene.send(&vec![scene.message("site/app/new", 900); 30]);
             assert_eq!(scene.counts(), (30, 0, 0), "{sender:?}, {overflow:?}");

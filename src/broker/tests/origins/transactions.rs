@@ -3,7 +3,7 @@
 use super::*;
 
 const BOTH: [Sender; 2] = [Sender::Transaction, Sender::LargeTransaction];
-const NO_ROOM: TransactOutcome = TransactOutcome::Refused(PublishOutcome::QuotaExceeded);
+const NO_ROOM: TransactOutcome = TransactOutcome::Rejected(PublishOutcome::QuotaExceeded);
 
 fn one_message(overflow: Overflow) -> BrokerConfig {
     with_queue(QueueLimits { messages_max: Some(1), overflow, ..QueueLimits::default() })

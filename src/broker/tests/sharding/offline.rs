@@ -45,7 +45,7 @@ fn other_rules_wait_for_a_broker_that_is_offline_only_as_long_as_it_may_come_bac
     rig.advance_secs(10 * PATIENCE_SECS);
     rig.tell(a, "a", true);
     let topic = (0..).map(|n| format!("t/{n}")).find(|topic| {
-        let map = Brokers::new([("a", 1), ("b", 1)]);
+        let map = BrokerRanking::new([("a", 1), ("b", 1)]);
         map.master(fnv(topic.as_bytes()) ^ 7, 1, 0) == Some(0)
     });
     rig.say(&topic.unwrap(), 0..2);
@@ -64,7 +64,7 @@ fn a_broker_that_is_offline_holds_up_the_others_no_longer_when_their_uplink_brea
     rig.tell(a, "a", true);
     rig.tell(b, "b", false);
     let by = |mark: u64, topic: &str| {
-        Brokers::new([("a", 1), ("b", 1)]).master(fnv(topic.as_bytes()) ^ mark, 1, 0).unwrap()
+        BrokerRanking::new([("a", 1), ("b", 1)]).master(fnv(topic.as_bytes()) ^ mark, 1, 0).unwrap()
     };
     let topic = (0..).map(|n| format!("t/{n}")).find(|topic| (by(0, topic), by(7, topic)) == (1, 0)).unwrap();
     rig.say(&topic, 0..3);

@@ -16,7 +16,7 @@ impl Rig {
 fn a_value_that_cannot_be_retained_comes_out_and_so_does_its_resent_deletion_after_a_restart() {
     let (mut rig, gateway, app) = Rig::datacenter(BrokerConfig { retained_bytes_max: 1_000, ..limits() });
     let large = "x".repeat(2_000);
-    let value = |id, payload| Item { retain: true, ..item(id, "sites/17/state", payload) };
+    let value = |id, payload| MessageToPack { retain: true, ..item(id, "sites/17/state", payload) };
     let values = [value(1, b"small"), value(2, large.as_bytes())];
     assert_eq!(rig.send_pack(gateway, &pack_of(&head("dc"), &values)), [ACCEPTED]);
     assert_eq!(rig.drain(app), ["small", &large]);
@@ -30,7 +30,7 @@ fn a_value_that_cannot_be_retained_comes_out_and_so_does_its_resent_deletion_aft
 fn texts_that_other_brokers_disconnect_at_reach_no_bridge() {
     let (mut rig, gateway, app) = Rig::datacenter(limits());
     let properties = Properties { user: vec![("note".into(), "a\nb".into())], ..Properties::default() };
-    let odd = |id| Item { properties: Some(&properties), ..item(id, "sites/17/a", b"property") };
+    let odd = |id| MessageToPack { properties: Some(&properties), ..item(id, "sites/17/a", b"property") };
     let topics =
         ["sites/17/a\r", "sites/17/\u{85}", "sites/17/\u{fdd0}", "sites/17/\u{1ffff}", "sites/17/ü €"];
     let mut items: Vec<_> = (1..).zip(topics).map(|(id, topic)| item(id, topic, b"topic")).collect();

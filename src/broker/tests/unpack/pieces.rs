@@ -1,7 +1,7 @@
 //! Large messages in pieces.
 
 use tidegate_model::limits::unpack::{INCOMPLETE_EXPIRY_MILLIS, INCOMPLETE_PER_TOPIC_MAX};
-use tidegate_model::storage::Space;
+use tidegate_model::storage::RowSpace;
 
 use super::*;
 
@@ -12,7 +12,7 @@ pub(super) fn photo(len: usize) -> Vec<u8> {
     tidegate_model::Random(1).bytes(len)
 }
 
-fn cut(item: &Item<'_>, crc32: u32, bytes_max: usize) -> Vec<Vec<u8>> {
+fn cut(item: &MessageToPack<'_>, crc32: u32, bytes_max: usize) -> Vec<Vec<u8>> {
     let mut pieces = Vec::new();
     let mut offset = 0;
     while offset < item.payload.len() {
@@ -33,8 +33,8 @@ impl Rig {
     }
 
     fn piece_rows(&self) -> usize {
-        let is_of_pieces = |(space, key): &&(Space, Box<[u8]>)| {
-            *space == Space::Broker && key.starts_with(b"unpack/pieces/")
+        let is_of_pieces = |(space, key): &&(RowSpace, Box<[u8]>)| {
+            *space == RowSpace::Broker && key.starts_with(b"unpack/pieces/")
         };
         self.store.durable.rows.keys().filter(is_of_pieces).count()
     }

@@ -1,21 +1,21 @@
 //! Packs that ask for a receipt.
 
-use tidegate_model::pack::{Outcome, Receipt, Sequence};
+use tidegate_model::pack::{PackSequence, Receipt, ReceiptOutcome};
 
 use super::*;
 
 const RECEIPTS: &str = "sites/17/pack/receipt";
 
-pub(super) fn taken() -> Outcome {
-    Outcome::Taken(Vec::new())
+pub(super) fn taken() -> ReceiptOutcome {
+    ReceiptOutcome::Taken(Vec::new())
 }
 
-pub(super) fn head_at(stream: u64, number: u64, first: bool) -> Head {
-    Head { sequence: Some(Sequence { stream, number, first, last: false }), ..head("dc") }
+pub(super) fn head_at(stream: u64, number: u64, first: bool) -> PackHead {
+    PackHead { sequence: Some(PackSequence { stream, number, first, last: false }), ..head("dc") }
 }
 
 /// One message, whose payload is its id.
-pub(super) fn one(head: &Head, id: u64) -> Vec<u8> {
+pub(super) fn one(head: &PackHead, id: u64) -> Vec<u8> {
     pack_of(head, &[item(id, "sites/17/a", id.to_string().as_bytes())])
 }
 
@@ -30,7 +30,7 @@ impl Rig {
         self.heard(bridge).into_iter().filter_map(receipt).collect()
     }
 
-    pub(super) fn ask(&mut self, bridge: ConnId, bytes: &[u8]) -> Vec<Outcome> {
+    pub(super) fn ask(&mut self, bridge: ConnId, bytes: &[u8]) -> Vec<ReceiptOutcome> {
         self.send(bridge, self.pack_command(TOPIC, bytes));
         self.receipts(bridge).into_iter().map(|receipt| receipt.outcome).collect()
     }
@@ -48,7 +48,7 @@ fn a_pack_is_taken_if_it_is_first_or_next_and_each_gets_one_receipt_after_the_co
     let expected = [5, 6].map(|stream| Receipt { stream, number: 0, outcome: taken() });
     assert_eq!(rig.receipts(bridge), expected);
 
-    assert_eq!(rig.ask(bridge, &one(&head_at(6, 2, false), 3)), [Outcome::OutOfSequence]);
+    assert_eq!(rig.ask(bridge, &one(&head_at(6, 2, false), 3)), [ReceiptOutcome::OutOfSequence]);
     assert_eq!(rig.ask(bridge, &one(&head_at(6, 1, false), 2)), [taken()]);
     assert_eq!(rig.ask(bridge, &one(&head_at(6, 1, true), 9)), [], "a repeated number");
     assert_eq!(rig.ask(bridge, &one(&head_at(6, 7, true), 3)), [taken()]);
@@ -56,7 +56,7 @@ fn a_pack_is_taken_if_it_is_first_or_next_and_each_gets_one_receipt_after_the_co
 
     rig.restart_datacenter();
     let bridge = rig.bridge();
-    assert_eq!(rig.ask(bridge, &one(&head_at(6, 8, false), 4)), [Outcome::OutOfSequence]);
+    assert_eq!(rig.ask(bridge, &one(&head_at(6, 8, false), 4)), [ReceiptOutcome::OutOfSequence]);
 }
 
 #[test]
@@ -69,16 +69,19 @@ fn a_site_whose_destination_is_full_is_told_so_and_named_while_the_others_go_on(
         assert_eq!(rig.ask(bridge, &one(&head_at(1, n, n == 0), n + 1)), [taken()]);
     }
     let answer = rig.ask(bridge, &one(&head_at(1, 2, false), 3));
-    assert!(matches!(&answer[..], [Outcome::NotNow(why)] if why.contains("app is full")), "{answer:?}");
+    assert!(
+        matches!(&answer[..], [ReceiptOutcome::NotNow(why)] if why.contains("app is full")),
+        "{answer:?}"
+    );
     let live = rig.transient("live");
     rig.subscribe(live, "sites/18/#", Qos::AtMostOnce);
     let other = pack_of(&head_at(1, 0, true), &[item(1, "sites/18/a", b"")]);
     rig.send(bridge, rig.pack_command("sites/18/pack", &other));
     assert_eq!(rig.receipts(bridge)[0].outcome, taken());
     assert_eq!(rig.drain(app), texts(1..=2));
-    assert_eq!(rig.ask(bridge, &one(&head_at(1, 3, false), 4)), [Outcome::OutOfSequence]);
+    assert_eq!(rig.ask(bridge, &one(&head_at(1, 3, false), 4)), [ReceiptOutcome::OutOfSequence]);
 
-    let high = Head { queue: "dc:high".into(), ..head_at(2, 0, true) };
+    let high = PackHead { queue: "dc:high".into(), ..head_at(2, 0, true) };
     assert_eq!(rig.ask(bridge, &one(&high, 9)), [taken()]);
     assert_eq!(rig.failing().iter().map(|site| &*site.topic).collect::<Vec<_>>(), [TOPIC]);
     assert_eq!(rig.ask(bridge, &one(&head_at(3, 0, true), 3)), [taken()]);
@@ -93,7 +96,7 @@ fn rejected_messages_are_named_in_the_receipt_and_make_no_dead_letter() {
     let items: Vec<_> = (1..).zip(topics).map(|(id, topic)| item(id, topic, b"x")).collect();
     for stream in [1, 2] {
         let answer = rig.ask(bridge, &pack_of(&head_at(stream, 0, true), &items));
-        let [Outcome::Taken(rejected)] = &answer[..] else { panic!("{answer:?}") };
+        let [ReceiptOutcome::Taken(rejected)] = &answer[..] else { panic!("{answer:?}") };
         let places: Vec<_> = rejected.iter().map(|one| one.messages.clone()).collect();
         assert_eq!(places, [vec![0, 3], vec![2]], "a lost receipt is given again");
     }
@@ -111,10 +114,12 @@ fn a_piece_without_its_beginning_is_to_start_again_and_one_above_the_limit_is_re
         let item = item(1, "sites/17/photo", &payload);
         pack::write_piece(&head, &item, pack::checksum(&payload), offset, 2_000).unwrap().bytes
     };
-    assert_eq!(rig.ask(bridge, &piece(1, 5_000, 1_000)), [Outcome::StartAgain]);
+    assert_eq!(rig.ask(bridge, &piece(1, 5_000, 1_000)), [ReceiptOutcome::StartAgain]);
     assert_eq!(rig.ask(bridge, &piece(2, 5_000, 0)), [taken()]);
     let answer = rig.ask(bridge, &piece(3, 6_001, 0));
-    assert!(matches!(&answer[..], [Outcome::Taken(all)] if all[0].reason.contains("limits.packet_max")));
+    assert!(
+        matches!(&answer[..], [ReceiptOutcome::Taken(all)] if all[0].reason.contains("limits.packet_max"))
+    );
     assert_eq!(rig.unpacked().dead_letters, 0);
 }
 

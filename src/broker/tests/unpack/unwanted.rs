@@ -1,6 +1,6 @@
 //! Packs of which nobody would get anything, and the time that a pack with receipts was in transit.
 
-use tidegate_model::pack::Outcome;
+use tidegate_model::pack::ReceiptOutcome;
 
 use super::receipts::{head_at, one, taken};
 use super::*;
@@ -23,12 +23,12 @@ impl Rig {
     }
 
     fn is_put_off(&mut self, bridge: ConnId, bytes: &[u8]) -> bool {
-        matches!(&self.ask(bridge, bytes)[..], [Outcome::NotNow(why)] if why.contains("no subscriber"))
+        matches!(&self.ask(bridge, bytes)[..], [ReceiptOutcome::NotNow(why)] if why.contains("no subscriber"))
     }
 }
 
 /// The first pack of a new stream, as a gateway sends it after `later`.
-fn attempt(stream: u64) -> Head {
+fn attempt(stream: u64) -> PackHead {
     head_at(stream, 0, true)
 }
 
@@ -77,8 +77,9 @@ fn after_the_wait_packs_are_dead_letters_that_stay_until_a_move_finds_a_consumer
 fn the_shorter_wait_of_the_two_sides_counts() {
     for (gateway_secs, secs) in [(5, 5), (3_600, WAIT_SECS)] {
         let (mut rig, bridge) = Rig::without_subscribers(limits());
-        let pack =
-            |stream| one(&Head { subscriber_wait_millis: Some(gateway_secs * 1000), ..attempt(stream) }, 1);
+        let pack = |stream| {
+            one(&PackHead { subscriber_wait_millis: Some(gateway_secs * 1000), ..attempt(stream) }, 1)
+        };
         assert!(rig.is_put_off(bridge, &pack(1)));
         rig.advance_secs(secs - 1);
         assert!(rig.is_put_off(bridge, &pack(2)));
@@ -91,7 +92,7 @@ fn the_shorter_wait_of_the_two_sides_counts() {
 #[test]
 fn a_pack_is_taken_if_all_its_messages_are_retained_or_dropped_anyway() {
     let (mut rig, bridge) = Rig::without_subscribers(limits());
-    let value = Item { retain: true, ..item(1, "sites/17/state", b"on") };
+    let value = MessageToPack { retain: true, ..item(1, "sites/17/state", b"on") };
     let replaced = item(MessageId::RESENT_ABOVE + 1, "sites/17/state", b"off");
     assert_eq!(rig.ask(bridge, &pack_of(&attempt(1), &[value])), [taken()]);
     assert_eq!(rig.ask(bridge, &pack_of(&attempt(2), &[value, replaced])), [taken()]);
@@ -102,7 +103,8 @@ fn a_pack_is_taken_if_all_its_messages_are_retained_or_dropped_anyway() {
 #[test]
 fn a_retained_value_confirms_the_rest_of_its_pack_only_if_somebody_subscribes_to_it() {
     let (mut rig, bridge) = Rig::without_subscribers(limits());
-    let items = [Item { retain: true, ..item(1, "sites/17/state", b"on") }, item(2, "sites/17/a", b"2")];
+    let items =
+        [MessageToPack { retain: true, ..item(1, "sites/17/state", b"on") }, item(2, "sites/17/a", b"2")];
     assert!(rig.is_put_off(bridge, &pack_of(&attempt(1), &items)));
     assert!(rig.failing()[0].reason.contains("sites/17/a"));
     let consumer = rig.consumer("sites/17/state");
@@ -113,14 +115,15 @@ fn a_retained_value_confirms_the_rest_of_its_pack_only_if_somebody_subscribes_to
 #[test]
 fn the_retained_values_of_a_dead_letter_take_effect_and_its_retry_replaces_no_newer_one() {
     let (mut rig, bridge) = Rig::without_subscribers(limits());
-    let items = [Item { retain: true, ..item(1, "sites/17/state", b"on") }, item(2, "sites/17/a", b"2")];
+    let items =
+        [MessageToPack { retain: true, ..item(1, "sites/17/state", b"on") }, item(2, "sites/17/a", b"2")];
     assert!(rig.is_put_off(bridge, &pack_of(&attempt(1), &items)));
     rig.advance_secs(WAIT_SECS);
     assert_eq!(rig.ask(bridge, &pack_of(&attempt(2), &items)), [taken()]);
     let consumer = rig.consumer("sites/#");
     assert_eq!(rig.drain(consumer), ["on"]);
 
-    let newer = Item { retain: true, ..item(3, "sites/17/state", b"off") };
+    let newer = MessageToPack { retain: true, ..item(3, "sites/17/state", b"off") };
     assert_eq!(rig.ask(bridge, &pack_of(&attempt(3), &[newer])), [taken()]);
     assert_eq!(rig.retry_dead(), Ok(()));
     assert_eq!(rig.drain(consumer), ["off", "2"]);
@@ -149,7 +152,7 @@ fn without_room_for_the_dead_letter_a_gateway_keeps_its_pack_and_a_bridge_holds_
     assert!(rig.is_put_off(bridge, &one(&attempt(1), 1)));
     rig.advance_secs(WAIT_SECS);
     let answer = rig.ask(bridge, &one(&attempt(2), 1));
-    assert!(matches!(&answer[..], [Outcome::NotNow(why)] if why.contains("is full")), "{answer:?}");
+    assert!(matches!(&answer[..], [ReceiptOutcome::NotNow(why)] if why.contains("is full")), "{answer:?}");
 }
 
 #[test]
@@ -180,8 +183,8 @@ fn with_receipts_the_expiry_interval_of_the_pack_gives_the_time_in_transit_and_n
     // Without an interval the pack has come over MQTT 3.1.1.
     let cases = [(Some(1_800), vec![60, 600]), (Some(1_700), vec![500]), (None, vec![60, 600])];
     for (stream, (interval_secs, expected)) in (1..).zip(cases) {
-        let expiring = |id, secs| Item { expiry_secs: Some(secs), ..item(id, "sites/17/a", b"x") };
-        let head = Head { time: Some(Wall(now.0 - 7_200_000)), ..attempt(stream) };
+        let expiring = |id, secs| MessageToPack { expiry_secs: Some(secs), ..item(id, "sites/17/a", b"x") };
+        let head = PackHead { time: Some(Wall(now.0 - 7_200_000)), ..attempt(stream) };
         let bytes = pack_of(&head, &[expiring(2 * stream, 60), expiring(2 * stream + 1, 600)]);
         let expires = interval_secs.map(|secs| now.plus_secs(secs));
         let head = MessageHead { qos: Qos::AtLeastOnce, published: now, expires, ..MessageHead::default() };

@@ -17,7 +17,7 @@ fn sensor(rig: &mut Rig, client: &str) -> ConnId {
 }
 
 fn stored_wills(rig: &Rig) -> usize {
-    rig.store.durable.rows_of(Space::Will)
+    rig.store.durable.rows_of(RowSpace::Will)
 }
 
 /// What the observer gets after a kill, once every will is due.

@@ -10,8 +10,8 @@ fn files(text: &str) -> Memory {
 }
 
 /// URL of each listener, and whether it takes anonymous clients.
-fn doors(text: &str) -> (Import, Vec<(String, bool)>) {
-    let import = files(text).import(Target::Folder).unwrap();
+fn doors(text: &str) -> (ConvertedConfig, Vec<(String, bool)>) {
+    let import = files(text).import(ImportTarget::Folder).unwrap();
     let loaded = checked(&import).unwrap_or_else(|error| panic!("{error}\n{}", import.config));
     let doors = loaded.settings.listeners.iter().map(|listener| (listener.url.clone(), listener.anonymous));
     (import, doors.collect())
@@ -82,7 +82,7 @@ fn where_no_listener_is_left_nobody_comes_in() {
         assert!(passwords.content.lines().all(|line| line.starts_with('#')), "{text}");
         assert!(import.report.to_string().contains("tidegate passwd passwords USER"), "{}", import.report);
         // Without a folder there is no such file, and the broker does not start.
-        let import = files(text).import(Target::Text).unwrap();
+        let import = files(text).import(ImportTarget::Text).unwrap();
         assert!(checked(&import).unwrap_err().to_string().contains("passwords"), "{text}");
     }
 }
@@ -102,7 +102,7 @@ fn a_protection_without_a_counterpart_leaves_nobody_a_way_in() {
         for (first, line) in lines.iter().flat_map(|line| [("", line), ("per_listener_settings true", line)])
         {
             let text = format!("{first}\n{listener}\n{line}\n");
-            let import = files(&text).import(Target::Folder).unwrap();
+            let import = files(&text).import(ImportTarget::Folder).unwrap();
             let (name, _) = line.split_once(' ').unwrap();
             assert!(
                 import.report.causes(LineOutcome::Lost).any(|it| it.option == name),
@@ -128,7 +128,7 @@ fn a_protection_without_a_counterpart_leaves_nobody_a_way_in() {
 fn user_names_are_trusted_only_where_mosquitto_checks_no_password() {
     for (login, is_trusted) in [("", true), ("password_file passwd", false)] {
         let import = files(&format!("listener 1\nallow_anonymous true\n{login}\nacl_file acl"));
-        let import = import.import(Target::Folder).unwrap();
+        let import = import.import(ImportTarget::Folder).unwrap();
         assert_eq!(checked(&import).unwrap().settings.listeners[0].trusts_user_names, is_trusted);
         assert_eq!(
             import.report.to_string().contains("add a password_file"),
@@ -152,7 +152,7 @@ fn a_listener_without_an_acl_beside_one_with_an_acl_is_named_in_the_rules() {
 
 #[test]
 fn the_default_listener_requires_a_client_id_if_the_file_says_so() {
-    let import = files("allow_zero_length_clientid false\n").import(Target::Folder).unwrap();
+    let import = files("allow_zero_length_clientid false\n").import(ImportTarget::Folder).unwrap();
     let listeners = checked(&import).unwrap().settings.listeners;
     assert!(matches!(&listeners[..], [only] if only.connect_rules.requires_client_id));
 }
@@ -160,7 +160,7 @@ fn the_default_listener_requires_a_client_id_if_the_file_says_so() {
 #[test]
 fn user_names_that_become_client_ids_need_no_password_file() {
     let text = "listener 1883\nallow_anonymous true\nuse_username_as_clientid true\n";
-    let listeners = checked(&files(text).import(Target::Folder).unwrap()).unwrap().settings.listeners;
+    let listeners = checked(&files(text).import(ImportTarget::Folder).unwrap()).unwrap().settings.listeners;
     assert!(listeners[0].connect_rules.has_user_as_client_id && listeners[0].trusts_user_names);
 }
 
@@ -168,7 +168,7 @@ fn user_names_that_become_client_ids_need_no_password_file() {
 fn a_deny_that_mosquitto_never_reaches_is_imported_as_a_comment() {
     let acl = "topic read plant/#\npattern deny +/secret\nuser ann\ntopic deny #\n";
     let conf = Memory::new("listener 1 127.0.0.1\nallow_anonymous true\nacl_file acl").file("acl", acl);
-    let import = conf.import(Target::Folder).unwrap();
+    let import = conf.import(ImportTarget::Folder).unwrap();
     checked(&import).unwrap();
     let written = &import.files.iter().find(|file| file.name == "acl").unwrap().content;
     assert!(written.contains("as in Mosquitto: deny read,write \"+/secret\""), "{written}");

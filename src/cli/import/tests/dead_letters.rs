@@ -4,21 +4,21 @@ use tidegate_model::glob::pattern_matches;
 use tidegate_model::limits::DEAD_LETTERS;
 
 use super::*;
-use crate::import::conf_texts::ConfTexts;
+use crate::import::conf_texts::ConfTextCache;
 
 const LIMITS: &str = "max_queued_messages 80\nmax_queued_bytes 5000\n";
 const BRIDGE: &str = "connection c\naddress h\nremote_clientid site\ntopic # out 1\n";
 
-fn run_directly(conf: &str, overrides: &str) -> Loaded {
+fn run_directly(conf: &str, overrides: &str) -> LoadedConfig {
     let folder = tempfile::tempdir().unwrap();
     let file = written(folder.path(), "mosquitto.conf", conf);
     let conf_d = tempfile::Builder::new().prefix("conf.d").rand_bytes(0).tempdir_in(&folder).unwrap();
     let _overrides = written(conf_d.path(), "own.toml", overrides);
-    let flags = Overrides { data_dir: Some(folder.path().into()), ..Overrides::default() };
-    direct::load(file.path(), &ConfTexts::default(), &Environment::default(), &flags).unwrap()
+    let flags = FlagOverrides { data_dir: Some(folder.path().into()), ..FlagOverrides::default() };
+    direct::load(file.path(), &ConfTextCache::default(), &Environment::default(), &flags).unwrap()
 }
 
-fn limits_of(queue: &str, loaded: &Loaded) -> (Option<u64>, Option<u64>) {
+fn limits_of(queue: &str, loaded: &LoadedConfig) -> (Option<u64>, Option<u64>) {
     let limits = &loaded.settings.limits;
     let def = limits.queue_defs.iter().find(|def| pattern_matches(&def.name, queue));
     let own = def.map_or(limits.queue, |def| def.limits);

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use tidegate_settings::{Environment, Loaded, Overrides, SettingsError, load};
+use tidegate_settings::{Environment, FlagOverrides, LoadedConfig, SettingsError, load};
 
 use super::*;
 
@@ -32,12 +32,12 @@ impl Memory {
         self
     }
 
-    pub(super) fn import(&self, target: Target) -> Result<Import, ImportError> {
+    pub(super) fn import(&self, target: ImportTarget) -> Result<ConvertedConfig, ImportError> {
         import(&Path::new(FOLDER).join("mosquitto.conf"), self, target)
     }
 }
 
-impl Files for Memory {
+impl FileSource for Memory {
     fn read(&self, path: &Path) -> Result<String, ReadError> {
         let text = self.0.get(path).ok_or(ReadError::NoFile)?;
         tidegate_files::text::read_from(text.as_bytes(), u32::MAX.into()).map_err(ReadError::NotText)
@@ -71,34 +71,34 @@ fn written(folder: &Path, name: &str, content: &str) -> tempfile::NamedTempFile 
 }
 
 /// Writes what came out into a folder and loads it as `tidegate check` does.
-pub(super) fn checked(import: &Import) -> Result<Loaded, SettingsError> {
+pub(super) fn checked(import: &ConvertedConfig) -> Result<LoadedConfig, SettingsError> {
     let folder = tempfile::tempdir().unwrap();
     let _files: Vec<_> =
         import.files.iter().map(|file| written(folder.path(), &file.name, &file.content)).collect();
     let _config = written(folder.path(), CONFIG_NAME, &import.config);
     let config = folder.path().join(CONFIG_NAME);
-    let loaded = load(Some(&config), &Environment::default(), &Overrides::default())?;
+    let loaded = load(Some(&config), &Environment::default(), &FlagOverrides::default())?;
     loaded.settings.read_access()?;
     Ok(loaded)
 }
 
 /// What was imported from `text`, and how it loads.
-pub(super) fn imported(text: &str) -> (Import, Loaded) {
-    let import = Memory::new(text).import(Target::Folder).unwrap();
+pub(super) fn imported(text: &str) -> (ConvertedConfig, LoadedConfig) {
+    let import = Memory::new(text).import(ImportTarget::Folder).unwrap();
     let loaded =
         checked(&import).unwrap_or_else(|error| panic!("{error}\n{}{}", import.config, import.report));
     (import, loaded)
 }
 
 /// LineOutcome and text of the first line of an option.
-pub(super) fn said<'a>(import: &'a Import, option: &str) -> (LineOutcome, &'a str) {
+pub(super) fn said<'a>(import: &'a ConvertedConfig, option: &str) -> (LineOutcome, &'a str) {
     let finding = import.report.findings().iter().find(|finding| finding.option == option);
     let finding = finding.unwrap_or_else(|| panic!("nothing is said about {option}:\n{}", import.report));
     (finding.outcome.unwrap(), &finding.text)
 }
 
 /// Every line that is no comment is reported once, and something is said about it.
-pub(super) fn assert_each_line_is_reported(files: &Memory, import: &Import) {
+pub(super) fn assert_each_line_is_reported(files: &Memory, import: &ConvertedConfig) {
     let mut found: BTreeMap<(String, u32), usize> = BTreeMap::new();
     for finding in import.report.findings() {
         assert!(finding.outcome.is_some(), "{finding}");
@@ -122,7 +122,7 @@ pub(super) fn assert_each_line_is_reported(files: &Memory, import: &Import) {
 fn a_file_that_is_included_twice_or_by_itself_is_read_once() {
     let files = Memory::new("include_dir .\ninclude_dir conf.d\ninclude_dir ./conf.d\n")
         .file("conf.d/a.conf", "max_keepalive 60\n");
-    let import = files.import(Target::Folder).unwrap();
+    let import = files.import(ImportTarget::Folder).unwrap();
     assert_each_line_is_reported(&files, &import);
     let said: Vec<_> = import.report.findings().iter().map(|finding| finding.text.as_str()).collect();
     assert!(said[0].contains("mosquitto.conf was read before"), "{}", import.report);
@@ -132,7 +132,7 @@ fn a_file_that_is_included_twice_or_by_itself_is_read_once() {
 
 #[test]
 fn a_file_that_cannot_be_read_is_an_error_with_its_place() {
-    let error = Memory::default().import(Target::Text).unwrap_err();
+    let error = Memory::default().import(ImportTarget::Text).unwrap_err();
     assert_eq!(error.to_string(), "/etc/mosquitto/mosquitto.conf: there is no such file; correct the path");
 }
 
@@ -141,13 +141,18 @@ fn no_secret_is_in_the_report_or_in_the_configuration_of_a_folder() {
     let text = "connection c\naddress h\nremote_username u\nremote_password hunter2 hunter3\ntopic a out 1\n\
                 bridge_pks 0123456789abcdef\n";
     let files = Memory::new(text);
-    for target in [Target::Text, Target::Folder] {
+    for target in [ImportTarget::Text, ImportTarget::Folder] {
         let import = files.import(target).unwrap();
         let report = import.report.in_full();
         assert!(!report.contains("hunter2") && !report.contains("0123456789abcdef"), "{report}");
-        assert_eq!(import.config.contains("hunter2 hunter3"), target == Target::Text, "{}", import.config);
+        assert_eq!(
+            import.config.contains("hunter2 hunter3"),
+            target == ImportTarget::Text,
+            "{}",
+            import.config
+        );
     }
-    let import = files.import(Target::Folder).unwrap();
+    let import = files.import(ImportTarget::Folder).unwrap();
     assert_eq!(import.files, [OutFile { name: "c.password".into(), content: "hunter2 hunter3".into() }]);
 }
 
@@ -245,10 +250,10 @@ mod arbitrary {
                 .file("conf.d/a.conf", &more.join(end))
                 .file("acl", &rules.join(end))
                 .file("passwd", &passwords);
-            for target in [Target::Folder, Target::Text] {
+            for target in [ImportTarget::Folder, ImportTarget::Text] {
                 let import = files.import(target).unwrap();
                 assert_each_main_line_is_reported(&files, &import);
-                if target == Target::Folder {
+                if target == ImportTarget::Folder {
                     prop_assert!(access_files_are_good(&import), "{:?}", import.files);
                     let loaded = checked(&import);
                     prop_assert!(loaded.is_ok(), "{}\n{}{}", loaded.unwrap_err(), import.config, import.report);
@@ -257,7 +262,7 @@ mod arbitrary {
         }
     }
 
-    fn access_files_are_good(import: &Import) -> bool {
+    fn access_files_are_good(import: &ConvertedConfig) -> bool {
         import.files.iter().all(|file| match &*file.name {
             "acl" => RuleSet::parse("acl", &file.content, false).is_ok(),
             "passwords" => Users::parse(&file.content).is_ok(),
@@ -266,7 +271,7 @@ mod arbitrary {
     }
 
     /// The included file may be included twice, or not at all.
-    fn assert_each_main_line_is_reported(files: &Memory, import: &Import) {
+    fn assert_each_main_line_is_reported(files: &Memory, import: &ConvertedConfig) {
         let main = Memory(
             files
                 .0

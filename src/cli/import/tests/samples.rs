@@ -94,7 +94,7 @@ fn each_sample_is_carried_over_but_for_the_lines_that_are_listed() {
     let mut wrong = Vec::new();
     for (name, text, left) in SAMPLES {
         let files = files(text);
-        let import = files.import(Target::Folder).unwrap();
+        let import = files.import(ImportTarget::Folder).unwrap();
         let dropped: Vec<_> = import
             .report
             .findings()

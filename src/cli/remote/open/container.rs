@@ -1,7 +1,7 @@
 //! What `open` says in our images. No browser knows a container's name or address, and a published port does
 //! not reach its loopback address.
 
-use super::{Opened, USUAL_ADDRESS, UiAddress, about_key};
+use super::{OneTimeLoginKey, USUAL_ADDRESS, UiAddress, key_hint};
 use crate::text::wrapped;
 
 /// As in `docs/containers.md`.
@@ -22,8 +22,8 @@ pub(super) fn how_to_enable() -> String {
     )
 }
 
-pub(super) fn told(opened: &Opened, place: &UiAddress<'_>) -> String {
-    let here = place.here();
+pub(super) fn instructions(opened: &OneTimeLoginKey, place: &UiAddress<'_>) -> String {
+    let here = place.local_address();
     let port = place.address.port();
     let condition = match place.address.ip().is_loopback() {
         true => format!("That address will do only with host networking. Without it:\n{}", how_to_publish()),
@@ -35,7 +35,7 @@ pub(super) fn told(opened: &Opened, place: &UiAddress<'_>) -> String {
          ssh -L {port}:{here} USER@HOST\n\n{}",
         place.scheme,
         opened.key,
-        about_key(opened)
+        key_hint(opened)
     )
 }
 

@@ -16,14 +16,14 @@ pub fn addresses() -> Vec<Ipv4Addr> {
 fn found(mut own: Vec<Ipv4Addr>, routes: &str) -> Vec<Ipv4Addr> {
     own.retain(|address| !address.is_link_local());
     let routes: Vec<Route> = routes.lines().skip(1).filter_map(route).collect();
-    let way_out = routes.iter().find(|route| route.mask == 0).map(|route| route.device);
-    let is_beside = |address: &Ipv4Addr| {
+    let default_interface = routes.iter().find(|route| route.mask == 0).map(|route| route.device);
+    let is_on_default_interface = |address: &Ipv4Addr| {
         let net = |route: &&Route| route.mask != 0 && address.to_bits() & route.mask == route.network;
-        routes.iter().filter(net).any(|route| Some(route.device) == way_out)
+        routes.iter().filter(net).any(|route| Some(route.device) == default_interface)
     };
-    if own.iter().any(is_beside) {
+    if own.iter().any(is_on_default_interface) {
         // Keep only addresses on the default route's interface: the others belong to containers and tunnels.
-        own.retain(is_beside);
+        own.retain(is_on_default_interface);
     }
     own.truncate(ADDRESSES_MAX);
     own

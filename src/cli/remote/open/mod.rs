@@ -10,12 +10,12 @@ use anyhow::Context;
 use clap::Args;
 use qrcodegen::{QrCode, QrCodeEcc};
 use tidegate_admin::client;
-use tidegate_admin::http::login::Opened;
+use tidegate_admin::http::login::OneTimeLoginKey;
 use tidegate_files::container::is_in_container;
 
 use super::local::LocalArgs;
 use super::via_upstream::AdminClient;
-use crate::advice::{Advice, Configuration, path_word};
+use crate::advice::{AdviceFormatter, GatewayConfigSource, path_word};
 use crate::remote::decode;
 use crate::{EXIT_FAILURE, say, text};
 
@@ -32,10 +32,10 @@ pub struct OpenArgs {
 /// Gets a key from the running gateway and prints the links.
 pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
     let socket = args.local.socket()?;
-    let answer = client::post(&socket, "/api/v1/open")?;
-    let opened: Opened = decode(&answer)?;
+    let body = client::post(&socket, "/api/v1/open")?;
+    let opened: OneTimeLoginKey = decode(&body)?;
     let Some(url) = &opened.url else {
-        let advice = Advice::new(&args.local.settings(), &AdminClient::Local(socket));
+        let advice = AdviceFormatter::new(&args.local.settings(), &AdminClient::Local(socket));
         let steps = if is_in_container() {
             container::how_to_enable()
         } else {
@@ -46,21 +46,21 @@ pub fn open(args: &OpenArgs) -> anyhow::Result<ExitCode> {
     };
     let place = UiAddress::of(url).context("the gateway's response is not compatible with this version")?;
     if is_in_container() {
-        say(&container::told(&opened, &place))?;
+        say(&container::instructions(&opened, &place))?;
         return Ok(ExitCode::SUCCESS);
     }
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    say(&told(&opened, &place, &lan::addresses(), &host))?;
+    say(&instructions(&opened, &place, &lan::addresses(), &host))?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn how_to_enable(configuration: &Configuration) -> String {
+fn how_to_enable(configuration: &GatewayConfigSource) -> String {
     let section = format!("[admin]\n  http = \"{USUAL_ADDRESS}\"");
     let (step, lines) = match configuration {
-        Configuration::Defaults => {
+        GatewayConfigSource::Defaults => {
             ("Restart the gateway with this flag:".to_owned(), format!("--set admin.http={USUAL_ADDRESS}"))
         }
-        Configuration::Toml(file) => {
+        GatewayConfigSource::Toml(file) => {
             let file = path_word(file, "the configuration");
             (
                 format!(
@@ -69,7 +69,7 @@ fn how_to_enable(configuration: &Configuration) -> String {
                 section,
             )
         }
-        Configuration::Mosquitto { conf_d } => {
+        GatewayConfigSource::Mosquitto { conf_d } => {
             let file = path_word(&conf_d.join("admin.toml"), "conf.d/admin.toml");
             let place = "Its keys go into conf.d/*.toml, not into the mosquitto.conf.";
             (
@@ -100,7 +100,7 @@ impl<'a> UiAddress<'a> {
     }
 
     /// The web UI's `host:port` for a browser on this machine.
-    fn here(&self) -> String {
+    fn local_address(&self) -> String {
         let port = self.address.port();
         match self.address.ip() {
             ip if ip.is_unspecified() => format!("127.0.0.1:{port}"),
@@ -109,7 +109,7 @@ impl<'a> UiAddress<'a> {
     }
 
     /// Each `host:port` under which other machines reach the web UI. `own` are this machine's addresses.
-    fn there(&self, own: &[Ipv4Addr]) -> Vec<String> {
+    fn remote_addresses(&self, own: &[Ipv4Addr]) -> Vec<String> {
         match self.address.ip() {
             ip if ip.is_loopback() => Vec::new(),
             ip if ip.is_unspecified() => {
@@ -120,10 +120,10 @@ impl<'a> UiAddress<'a> {
     }
 }
 
-fn told(opened: &Opened, place: &UiAddress<'_>, own: &[Ipv4Addr], host: &str) -> String {
+fn instructions(opened: &OneTimeLoginKey, place: &UiAddress<'_>, own: &[Ipv4Addr], host: &str) -> String {
     let url = |address: &str| format!("{}://{address}/#key={}", place.scheme, opened.key);
-    let here = place.here();
-    let there = place.there(own);
+    let here = place.local_address();
+    let there = place.remote_addresses(own);
     let mut text = format!("Open this address in a browser on this machine:\n\n  {}\n\n", url(&here));
     match there.first() {
         None => {
@@ -149,10 +149,10 @@ fn told(opened: &Opened, place: &UiAddress<'_>, own: &[Ipv4Addr], host: &str) ->
             }
         }
     }
-    text + &about_key(opened)
+    text + &key_hint(opened)
 }
 
-fn about_key(opened: &Opened) -> String {
+fn key_hint(opened: &OneTimeLoginKey) -> String {
     let good_for = tidegate_model::text::span(opened.good_for_s);
     text::wrapped(&format!("The key works once and expires in {good_for}. Do not share it."), 0)
 }
@@ -183,8 +183,8 @@ mod tests {
     use super::*;
 
     fn shown(url: &str) -> String {
-        let opened = Opened { key: "ab12".into(), good_for_s: 600, url: None };
-        told(&opened, &UiAddress::of(url).unwrap(), &[Ipv4Addr::new(192, 168, 1, 20)], "gateway-17")
+        let opened = OneTimeLoginKey { key: "ab12".into(), good_for_s: 600, url: None };
+        instructions(&opened, &UiAddress::of(url).unwrap(), &[Ipv4Addr::new(192, 168, 1, 20)], "gateway-17")
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use anyhow::Context;
-use tidegate_model::refusals::text::grouped;
+use tidegate_model::rejections::text::grouped;
 use tidegate_model::text::{counted, messages};
 
 use super::CommonArgs;
@@ -11,7 +11,7 @@ use super::search::FilterArgs;
 
 /// The result of a count.
 #[derive(Debug, Default)]
-pub(super) struct Count {
+pub(super) struct MatchCount {
     pub(super) matches: u64,
     /// All messages of the queue when the count began.
     pub(super) total: u64,
@@ -22,14 +22,17 @@ pub(super) struct Count {
 }
 
 impl CommonArgs {
-    pub(super) fn count(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<Count> {
-        let mut count: Option<Count> = None;
+    pub(super) fn count(&self, queue: &str, filter: &FilterArgs) -> anyhow::Result<MatchCount> {
+        let mut count: Option<MatchCount> = None;
         let mut searched = 0;
         let mut progress = ProgressLine::default();
         self.each_part(&filter.path("count", queue), false, |part| {
             let step = part.counted.context("unexpected response from the gateway")?;
-            let count =
-                count.get_or_insert(Count { total: step.total, snapshot: step.snapshot, ..Count::default() });
+            let count = count.get_or_insert(MatchCount {
+                total: step.total,
+                snapshot: step.snapshot,
+                ..MatchCount::default()
+            });
             count.matches += step.matches;
             count.missing = count.missing.take().or(part.missing);
             searched += step.searched;

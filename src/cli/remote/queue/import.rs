@@ -33,13 +33,19 @@ impl CommonArgs {
         let mut lines = BufReader::new(input);
 
         let path = format!("/api/v1/queues/{}/import", encode_segment(queue));
-        let mut import =
-            Import { socket: self.socket()?, path, pending: Vec::new(), done: 0, read: 0, is_refused: false };
+        let mut import = Import {
+            socket: self.socket()?,
+            path,
+            pending: Vec::new(),
+            done: 0,
+            read: 0,
+            is_rejected: false,
+        };
         if let Err(error) = import.all(&mut lines) {
             let imported = counted(import.done, "message was", "messages were");
             let mut text = format!("{imported} imported. {}", failure::message(&error));
 
-            if import.is_refused && can_count_rest {
+            if import.is_rejected && can_count_rest {
                 let left = import.read - import.done + count_messages(lines);
                 text = format!("{text}. {}", counted(left, "message remains", "messages remain"));
             }
@@ -69,7 +75,7 @@ struct Import {
     /// The messages that were read from the input.
     read: u64,
     /// Whether the gateway has rejected a message, as at a full queue.
-    is_refused: bool,
+    is_rejected: bool,
 }
 
 impl Import {
@@ -104,11 +110,11 @@ impl Import {
         while let Some(&(first, _)) = self.pending.first() {
             let text: String = self.pending.iter().flat_map(|(_, line)| [line, "\n"]).collect();
             let posted = client::post_text(&self.socket, &self.path, &text);
-            self.is_refused = matches!(posted, Err(ClientError::Refused { code: 409, .. }));
+            self.is_rejected = matches!(posted, Err(ClientError::ErrorStatus { code: 409, .. }));
             let body = posted.map_err(|error| self.explain(first, error))?;
-            let answer: Value = decode(&body)?;
+            let response: Value = decode(&body)?;
             let done =
-                answer["imported"].as_u64().filter(|done| (1..=self.pending.len() as u64).contains(done));
+                response["imported"].as_u64().filter(|done| (1..=self.pending.len() as u64).contains(done));
             let done = done.context("unexpected response from the gateway")?;
             self.pending.drain(..done as usize);
             self.done += done;
@@ -118,18 +124,20 @@ impl Import {
 
     /// The error of the request that begins with the line `first`, as one about the file.
     fn explain(&self, first: u64, error: ClientError) -> anyhow::Error {
-        let ClientError::Refused { code: 400..500, body, .. } = &error else {
+        let ClientError::ErrorStatus { code: 400..500, body, .. } = &error else {
             return anyhow!(
                 "The gateway has confirmed none from line {first} on: {}",
                 failure::message(&error.into())
             );
         };
-        let answer: Value = serde_json::from_str(body).unwrap_or_default();
+        let response: Value = serde_json::from_str(body).unwrap_or_default();
         // Map the gateway's line number, which counts within one request, to the pending line of the file.
-        let line = answer["line"].as_u64().and_then(|line| self.pending.get(line.checked_sub(1)? as usize));
-        match (line, answer["detail"].as_str()) {
+        let line = response["line"].as_u64().and_then(|line| self.pending.get(line.checked_sub(1)? as usize));
+        match (line, response["detail"].as_str()) {
             (Some((number, _)), Some(detail)) => self.bad_line(*number, detail),
-            _ => anyhow!("Those from line {first} on were not: {}", answer["error"].as_str().unwrap_or(body)),
+            _ => {
+                anyhow!("Those from line {first} on were not: {}", response["error"].as_str().unwrap_or(body))
+            }
         }
     }
 

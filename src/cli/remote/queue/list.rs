@@ -5,7 +5,7 @@ use tidegate_admin::Overview;
 use tidegate_admin::client::ClientError;
 use tidegate_admin::report::overview::{QueueKind, QueueView};
 use tidegate_admin::report::table::bytes;
-use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::rejections::text::{grouped, plain};
 use tidegate_model::text::table::Heading::{Number, Text};
 use tidegate_model::text::table::fitted;
 use tidegate_model::text::url::encode_segment;
@@ -48,7 +48,7 @@ fn fetch(admin: &AdminClient, most: usize, condition: &str) -> anyhow::Result<Qu
     match admin.get(&format!("/api/v1/queues?merged=true&sort=messages&limit={limit}{condition}")) {
         Ok(body) => decode(&body),
         // Fall back to the overview's queues if the remote response is too large, as with very long names.
-        Err(ClientError::Refused { code: 413, .. }) => {
+        Err(ClientError::ErrorStatus { code: 413, .. }) => {
             let overview: Overview = decode(&admin.get("/api/v1/overview?history=0")?)?;
             Ok(QueueList { queues: overview.queues, total: overview.queues_total, empty: None })
         }
@@ -187,10 +187,10 @@ pub(crate) fn details(queue: &QueueView) -> String {
         out += "  paused     until a delay ends: delayed messages fill its share of memory\n";
     }
     out += &format!("  {:<11}{consumers}\n", if has_one_owner { "state" } else { "taken by" });
-    for holder in &queue.holders {
-        let name = plain(&clients::label(&holder.client, holder.stomp_client_id.as_deref()), usize::MAX);
-        let state = if holder.connected {
-            format!("{} in flight", grouped(holder.in_flight))
+    for consumer in &queue.holders {
+        let name = plain(&clients::label(&consumer.client, consumer.stomp_client_id.as_deref()), usize::MAX);
+        let state = if consumer.connected {
+            format!("{} in flight", grouped(consumer.in_flight))
         } else {
             "offline".into()
         };

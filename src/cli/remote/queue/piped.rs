@@ -8,7 +8,7 @@ use anyhow::bail;
 use tidegate_admin::report::overview::QueueView;
 use tidegate_admin::request::queues::{QueueLine, QueueResponse};
 use tidegate_model::Priority;
-use tidegate_model::link::queue_names::queues_named;
+use tidegate_model::bridge::queue_names::queues_named;
 use tidegate_model::text::url::encode_segment;
 
 use super::CommonArgs;
@@ -61,8 +61,8 @@ impl CommonArgs {
     }
 }
 
-pub(super) fn rows_of(answer: QueueResponse) -> anyhow::Result<Vec<QueueLine>> {
-    let QueueResponse::Queues(rows) = answer else { bail!("unexpected response from the gateway") };
+pub(super) fn rows_of(response: QueueResponse) -> anyhow::Result<Vec<QueueLine>> {
+    let QueueResponse::Queues(rows) = response else { bail!("unexpected response from the gateway") };
     Ok(rows)
 }
 

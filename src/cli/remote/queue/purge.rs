@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use anyhow::bail;
 use tidegate_admin::Overview;
 use tidegate_admin::request::queues::QueueLine;
-use tidegate_model::refusals::text::grouped;
+use tidegate_model::rejections::text::grouped;
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{messages, name};
 
-use super::count::Count;
+use super::count::MatchCount;
 use super::search::FilterArgs;
 use super::{CommonArgs, line_of, show};
 use crate::remote::decode;
@@ -39,7 +39,7 @@ impl CommonArgs {
 
         let question = self.question(queue, &count)?;
         if lines.len() > 1 {
-            output::note(&show::queues(&lines, output::columns()));
+            output::show_notice(&show::queues(&lines, output::columns()));
         }
         if !output::confirm(&question)? {
             say("nothing was deleted\n")?;
@@ -61,7 +61,7 @@ impl CommonArgs {
         Ok(lines)
     }
 
-    fn question(&self, queue: &str, count: &Count) -> anyhow::Result<String> {
+    fn question(&self, queue: &str, count: &MatchCount) -> anyhow::Result<String> {
         let overview: Overview = decode(&self.reach()?.get("/api/v1/overview?history=0")?)?;
         Ok(format!(
             "Permanently delete {} of {} in \"{}\" on the gateway \"{}\"?",

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use clap::Args;
 use tidegate_admin::client::ClientError;
-use tidegate_admin::request::conditions::{ConditionError, Conditions};
-use tidegate_admin::request::queues::{FoundPart, Peeked, QueueResponse};
+use tidegate_admin::request::conditions::{ConditionError, MessageConditions};
+use tidegate_admin::request::queues::{PeekedMessage, QueueResponse, SearchStepResult};
 use tidegate_admin::routes::transfer;
 use tidegate_model::text::shell::quoted;
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{counted, messages};
 
-use super::{CommonArgs, STUCK_AFTER, after, show};
+use super::{CommonArgs, STUCK_AFTER, error_after_progress, show};
 use crate::output::{complain, safe_json};
 use crate::{EXIT_FAILURE, EXIT_USAGE, failure, say};
 
@@ -46,7 +46,7 @@ impl FilterArgs {
     /// Checks the filter before any request is sent, and prints what is wrong. Returns whether the command may
     /// go on, which one that only reads does in spite of a mistake.
     pub(super) fn validate(&self, is_change: bool) -> bool {
-        let typed = Conditions {
+        let typed = MessageConditions {
             filter: self.filter.clone(),
             selector: self.selector.clone(),
             since: self.since.clone(),
@@ -54,12 +54,12 @@ impl FilterArgs {
         };
         let error = typed.parse().err();
         let mistakes = typed.mistakes();
-        let is_refused = error.is_some() || (is_change && !mistakes.is_empty());
+        let is_rejected = error.is_some() || (is_change && !mistakes.is_empty());
 
         for fault in error.iter().chain(&mistakes) {
-            self.report(fault, if is_refused { "" } else { "warning: " });
+            self.report(fault, if is_rejected { "" } else { "warning: " });
         }
-        !is_refused
+        !is_rejected
     }
 
     fn report(&self, fault: &ConditionError, prefix: &str) {
@@ -116,17 +116,17 @@ impl CommonArgs {
         count: usize,
         filter: &FilterArgs,
     ) -> anyhow::Result<std::process::ExitCode> {
-        let mut seen: Vec<Peeked> = Vec::new();
+        let mut seen: Vec<PeekedMessage> = Vec::new();
         let mut seen_bytes = 0;
         let mut missing = None;
         let mut has_more = false;
         let path = format!("{}&count={count}", filter.path("search", queue));
         self.each_part(&path, false, |part| {
             has_more = part.next.is_some();
-            seen_bytes += part.messages.iter().map(Peeked::head_bytes).sum::<usize>();
+            seen_bytes += part.messages.iter().map(PeekedMessage::head_bytes).sum::<usize>();
             seen.extend(part.messages);
             missing = missing.take().or(part.missing);
-            Ok(seen.len() < count && seen_bytes < Peeked::HEADS_BYTES_MAX)
+            Ok(seen.len() < count && seen_bytes < PeekedMessage::HEADS_BYTES_MAX)
         })?;
         let found = seen.len() as u64;
         seen.truncate(count);
@@ -169,9 +169,10 @@ impl CommonArgs {
             Ok(true)
         });
         if let Err(error) = result {
-            let is_refused = matches!(error.downcast_ref(), Some(ClientError::Refused { code: 409, .. }));
-            let left = if is_refused { remaining() } else { None };
-            let Some(left) = left else { return Err(after(done, error)) };
+            let is_rejected =
+                matches!(error.downcast_ref(), Some(ClientError::ErrorStatus { code: 409, .. }));
+            let left = if is_rejected { remaining() } else { None };
+            let Some(left) = left else { return Err(error_after_progress(done, error)) };
             stay = left;
             why = Some(failure::message(&error));
         }
@@ -213,7 +214,7 @@ impl CommonArgs {
         &self,
         path: &str,
         is_change: bool,
-        mut each: impl FnMut(FoundPart) -> anyhow::Result<bool>,
+        mut each: impl FnMut(SearchStepResult) -> anyhow::Result<bool>,
     ) -> anyhow::Result<()> {
         let mut from = 0;
         let mut end = 0;
@@ -221,8 +222,8 @@ impl CommonArgs {
         let mut since = Instant::now();
         loop {
             let path = format!("{path}&from={from}&end={end}{snapshot}");
-            let answer = if is_change { self.post(&path) } else { self.get(&path) };
-            let QueueResponse::Found(part) = answer? else { bail!("unexpected response from the gateway") };
+            let response = if is_change { self.post(&path) } else { self.get(&path) };
+            let QueueResponse::Found(part) = response? else { bail!("unexpected response from the gateway") };
 
             if let Some(counted) = &part.counted {
                 snapshot = format!("&snapshot={}", encode_segment(&counted.snapshot));

@@ -4,12 +4,14 @@
 use std::fmt::Write as _;
 
 use tidegate_admin::report::table::bytes;
-use tidegate_admin::request::queues::{FoundPart, Peeked, QueueLine, QueueResponse, TransactionLine};
-use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_admin::request::queues::{
+    PeekedMessage, QueueLine, QueueResponse, SearchStepResult, TransactionLine,
+};
+use tidegate_model::rejections::text::{grouped, plain};
 use tidegate_model::text::table::Heading::{Number, Text};
 use tidegate_model::text::{counted, instant, messages, table};
 
-use crate::output::{Screen, show, show_with_verdict};
+use crate::output::{TerminalSize, show, show_with_verdict};
 use crate::remote::watch::payload;
 use crate::say;
 
@@ -18,13 +20,13 @@ const DEAD_LETTER_TIME: &str = "dead-letter-time";
 
 /// Whether a response has the payloads of its messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Payloads {
+pub(super) enum PayloadVisibility {
     Included,
     /// A gateway sends none through the central broker.
     Withheld,
 }
 
-impl Payloads {
+impl PayloadVisibility {
     /// What stands for a payload whose text the response lacks.
     fn placeholder(self) -> &'static str {
         match self {
@@ -35,14 +37,14 @@ impl Payloads {
 }
 
 /// Prints a response. `verb` says what was done to the messages that it counts, such as `Moved`.
-pub(super) fn print(response: &QueueResponse, verb: &str, payloads: Payloads) -> anyhow::Result<()> {
-    let Some(screen) = Screen::stdout() else { return say(&for_pipe(response, payloads)) };
+pub(super) fn print(response: &QueueResponse, verb: &str, payloads: PayloadVisibility) -> anyhow::Result<()> {
+    let Some(screen) = TerminalSize::stdout() else { return say(&for_pipe(response, payloads)) };
     match response {
         QueueResponse::Queues(lines) => show(&queues(lines, screen.columns)),
         QueueResponse::Messages(shown, left) => {
             peeked(shown, &format!("{} queued.\n", counted(*left, "message is", "messages are")), payloads)
         }
-        QueueResponse::Progress(done, _) | QueueResponse::Found(FoundPart { done, .. }) => {
+        QueueResponse::Progress(done, _) | QueueResponse::Found(SearchStepResult { done, .. }) => {
             show(&format!("{verb} {}.\n", messages(*done)))
         }
         QueueResponse::Transactions(lines) if lines.is_empty() => show("No transaction is prepared.\n"),
@@ -52,7 +54,11 @@ pub(super) fn print(response: &QueueResponse, verb: &str, payloads: Payloads) ->
 }
 
 /// Prints messages on a terminal, below the line `verdict`.
-pub(super) fn peeked(shown: &[Peeked], verdict: &str, payloads: Payloads) -> anyhow::Result<()> {
+pub(super) fn peeked(
+    shown: &[PeekedMessage],
+    verdict: &str,
+    payloads: PayloadVisibility,
+) -> anyhow::Result<()> {
     let messages: String = shown.iter().map(|one| message(one, payloads)).collect();
     show_with_verdict(&format!("{verdict}{messages}"), verdict)
 }
@@ -72,7 +78,7 @@ pub(super) fn queues(lines: &[QueueLine], columns: usize) -> String {
     table::fitted(head, &lines.iter().map(row).collect::<Vec<_>>(), columns)
 }
 
-fn message(message: &Peeked, payloads: Payloads) -> String {
+fn message(message: &PeekedMessage, payloads: PayloadVisibility) -> String {
     let at = if message.time_unknown { "time unknown".to_owned() } else { instant(message.published) };
     let size = bytes(message.payload_bytes);
     let text = message
@@ -101,11 +107,11 @@ fn whole(text: &str) -> String {
     plain(text, usize::MAX).into()
 }
 
-fn for_pipe(response: &QueueResponse, payloads: Payloads) -> String {
+fn for_pipe(response: &QueueResponse, payloads: PayloadVisibility) -> String {
     match response {
         QueueResponse::Queues(lines) => piped_queues(lines),
         QueueResponse::Messages(messages, left) => piped_messages(messages, *left, payloads),
-        QueueResponse::Progress(done, _) | QueueResponse::Found(FoundPart { done, .. }) => {
+        QueueResponse::Progress(done, _) | QueueResponse::Found(SearchStepResult { done, .. }) => {
             format!("{done} messages\n")
         }
         QueueResponse::Transactions(lines) => piped_transactions(lines),
@@ -123,7 +129,7 @@ fn piped_queues(lines: &[QueueLine]) -> String {
     out
 }
 
-fn piped_messages(messages: &[Peeked], left: u64, payloads: Payloads) -> String {
+fn piped_messages(messages: &[PeekedMessage], left: u64, payloads: PayloadVisibility) -> String {
     let mut out = format!("{left} messages wait\n");
     for message in messages {
         let text = message.text.as_deref().unwrap_or(payloads.placeholder()).escape_debug().to_string();

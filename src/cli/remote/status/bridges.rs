@@ -6,40 +6,45 @@ use tidegate_admin::report::overview::{BridgeView, LinkActivity, LinkView};
 use tidegate_admin::report::table::{bytes, step};
 use tidegate_admin::report::usage;
 use tidegate_model::SharedSort;
-use tidegate_model::link::sharding::CHANGE_MESSAGES_MAX;
-use tidegate_model::refusals::text::grouped;
+use tidegate_model::bridge::sharding::CHANGE_MESSAGES_MAX;
+use tidegate_model::rejections::text::grouped;
 use tidegate_model::status::{BrokerShare, PackStatus, UpstreamsStatus};
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{cause, counted, messages, span, volume, waiting};
 
-use super::figures::{Block, in_brackets, short_name, terms};
+use super::figures::{FigureBlock, in_brackets, labelled_counts, short_name};
 
 /// For this long after an outage has ended, the bridge's line says how long it was.
-const OUTAGE_TOLD_MILLIS: u64 = 3_600_000;
+const OUTAGE_SHOWN_MILLIS: u64 = 3_600_000;
 /// Earlier outages are shown from this sum on. A shorter one may be just the first connection after a start.
 const EARLIER_OUTAGES_SECS_MIN: u64 = 10;
 
 /// A block for each of at most `named` bridges, the offline ones first, and for what they have in common.
-pub(super) fn blocks(overview: &Overview, named: usize) -> Vec<Block> {
+pub(super) fn blocks(overview: &Overview, named: usize) -> Vec<FigureBlock> {
     let is_offline = |bridge: &BridgeView| overview.links_of(bridge).any(LinkView::is_offline);
     let mut bridges: Vec<&BridgeView> = overview.bridges.iter().collect();
     bridges.shared_sort_by_key(|bridge| !is_offline(bridge));
     let (shown, others) = bridges.split_at(named.min(bridges.len()));
 
-    let mut blocks: Vec<Block> = shown.iter().map(|bridge| block(bridge, overview, named)).collect();
+    let mut blocks: Vec<FigureBlock> = shown.iter().map(|bridge| block(bridge, overview, named)).collect();
     if !others.is_empty() {
         let more = counted(others.len() as u64, "more bridge", "more bridges");
         let offline = others.iter().filter(|bridge| is_offline(bridge)).count();
         let queued = grouped(others.iter().map(|bridge| bridge.queued()).sum());
-        blocks.push(Block::new("", vec![format!("and {more}: {offline} offline, {queued} queued")]));
+        blocks.push(FigureBlock::new("", vec![format!("and {more}: {offline} offline, {queued} queued")]));
     }
-    blocks
-        .push(Block::new("data", bridges.iter().filter_map(|bridge| metered(bridge)).take(named).collect()));
-    blocks.push(Block { is_main: false, ..Block::new("outages", Vec::from_iter(outages(overview))) });
+    blocks.push(FigureBlock::new(
+        "data",
+        bridges.iter().filter_map(|bridge| metered(bridge)).take(named).collect(),
+    ));
+    blocks.push(FigureBlock {
+        is_main: false,
+        ..FigureBlock::new("outages", Vec::from_iter(outages(overview)))
+    });
     blocks
 }
 
-fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
+fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> FigureBlock {
     let mut links: Vec<&LinkView> = overview.links_of(bridge).collect();
     links.shared_sort_by_key(|link| !link.is_offline());
     let mut lines: Vec<String> = links.iter().take(named).map(|link| state(link, overview.now)).collect();
@@ -59,7 +64,7 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
         "{} forwarded, {} queued{}, {} dropped",
         grouped(ledger.forwarded()),
         grouped(queued),
-        in_brackets(&terms([(queued - ledger.waiting, "of them in named queues")])),
+        in_brackets(&labelled_counts([(queued - ledger.waiting, "of them in named queues")])),
         grouped(ledger.dropped.values().sum()),
     );
     if ledger.dead_letters_once() > 0 {
@@ -70,7 +75,7 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
         lines.push(format!("{} for an unmetered link", waiting(bridge.held)));
     }
 
-    let mut block = Block::new("bridge", lines);
+    let mut block = FigureBlock::new("bridge", lines);
     for link in &links {
         add_connection(&mut block, link, links.len() > 1);
     }
@@ -79,8 +84,8 @@ fn block(bridge: &BridgeView, overview: &Overview, named: usize) -> Block {
     }
     add_ledger(&mut block, bridge, &links);
     block.detail_lines("traffic", bridge.usage.as_ref().map(usage::lines).unwrap_or_default());
-    for remark in links.iter().flat_map(|link| &link.activity.remarks) {
-        block.detail("note", cause(remark).into());
+    for warning in links.iter().flat_map(|link| &link.activity.remarks) {
+        block.detail("note", cause(warning).into());
     }
     block
 }
@@ -95,7 +100,7 @@ fn state(link: &LinkView, now: u64) -> String {
         _ => {}
     }
     if let Some(outage) = link.activity.ended_outage_ms
-        && millis < OUTAGE_TOLD_MILLIS
+        && millis < OUTAGE_SHOWN_MILLIS
     {
         line += &format!(", after an outage of {}", span(outage.div_ceil(1000)));
     }
@@ -103,7 +108,7 @@ fn state(link: &LinkView, now: u64) -> String {
 }
 
 /// The cause of an outage is not among these details, since its problem has it.
-fn add_connection(block: &mut Block, link: &LinkView, has_siblings: bool) {
+fn add_connection(block: &mut FigureBlock, link: &LinkView, has_siblings: bool) {
     let address = if link.url.is_empty() { "none tried yet".into() } else { cause(&link.url) };
     let which = format!("{}, {} queued", short_name(&link.name), grouped(link.waiting));
     block.detail("address", format!("{address}{}", in_brackets(if has_siblings { &which } else { "" })));
@@ -118,7 +123,7 @@ fn add_connection(block: &mut Block, link: &LinkView, has_siblings: bool) {
     add_activity(block, &link.activity);
 }
 
-fn add_activity(block: &mut Block, activity: &LinkActivity) {
+fn add_activity(block: &mut FigureBlock, activity: &LinkActivity) {
     if activity.reconnects > 0 {
         block.detail("reconnects", grouped(activity.reconnects));
     }
@@ -141,7 +146,7 @@ fn packs(pack: &PackStatus) -> String {
     format!("{} sent, {before} before packing, {after} after{receipt}", grouped(pack.packs))
 }
 
-fn add_ledger(block: &mut Block, bridge: &BridgeView, links: &[&LinkView]) {
+fn add_ledger(block: &mut FigureBlock, bridge: &BridgeView, links: &[&LinkView]) {
     let ledger = &bridge.ledger;
     let entered: u64 = ledger.entered().iter().map(|(_, count)| count).sum();
     let entered = entered.saturating_sub(ledger.moved_back);
@@ -152,14 +157,18 @@ fn add_ledger(block: &mut Block, bridge: &BridgeView, links: &[&LinkView]) {
     ];
     block.detail(
         "accepted",
-        format!("{} for forwarding since the start{}", grouped(entered), in_brackets(&terms(sources))),
+        format!(
+            "{} for forwarding since the start{}",
+            grouped(entered),
+            in_brackets(&labelled_counts(sources))
+        ),
     );
 
     let unconfirmed = [(ledger.sent_qos0, "at QoS 0"), (ledger.no_subscribers, "had no subscriber there")];
-    block.detail("forwarded", grouped(ledger.forwarded()) + &in_brackets(&terms(unconfirmed)));
+    block.detail("forwarded", grouped(ledger.forwarded()) + &in_brackets(&labelled_counts(unconfirmed)));
 
     let in_flight: u64 = links.iter().map(|link| link.activity.in_flight).sum();
-    let in_flight = in_brackets(&terms([(in_flight.min(ledger.waiting), "of them in flight")]));
+    let in_flight = in_brackets(&labelled_counts([(in_flight.min(ledger.waiting), "of them in flight")]));
     let mut queued = grouped(ledger.waiting) + &in_flight;
     if bridge.jobs > 0 {
         queued += &format!(", and {} more in named queues", grouped(bridge.jobs));

@@ -5,7 +5,7 @@ use tidegate_admin::report::overview::{ClientsView, QueueKind, QueueView, losses
 use tidegate_admin::report::table::bytes;
 use tidegate_admin::report::unpack;
 use tidegate_model::SharedSort;
-use tidegate_model::refusals::text::{grouped, plain};
+use tidegate_model::rejections::text::{grouped, plain};
 use tidegate_model::status::{BacklogSnapshot, UnpackStatus};
 use tidegate_model::text::table::cut_middle;
 use tidegate_model::text::{counted, messages, span};
@@ -19,7 +19,7 @@ const DAY_MILLIS: u64 = 86_400_000;
 
 /// The figures on one subject.
 #[derive(Debug)]
-pub(super) struct Block {
+pub(super) struct FigureBlock {
     pub label: &'static str,
     /// The first one stands beside the label.
     pub lines: Vec<String>,
@@ -29,7 +29,7 @@ pub(super) struct Block {
     pub is_main: bool,
 }
 
-impl Block {
+impl FigureBlock {
     pub(super) fn new(label: &'static str, lines: Vec<String>) -> Self {
         Self { label, lines, details: Vec::new(), is_main: true }
     }
@@ -48,7 +48,7 @@ impl Block {
 }
 
 /// All blocks in their order. At most `named` bridges and queues are named, and the others are counted.
-pub(super) fn blocks(overview: &Overview, named: usize) -> Vec<Block> {
+pub(super) fn blocks(overview: &Overview, named: usize) -> Vec<FigureBlock> {
     let mut blocks = bridges::blocks(overview, named);
     blocks.extend(overview.unpack.as_ref().map(sites));
     blocks.extend([
@@ -69,8 +69,8 @@ pub(super) fn short_name(name: &str) -> String {
 }
 
 /// `3 apples, 1 pear`, of the counts that are not 0.
-pub(super) fn terms<const N: usize>(terms: [(u64, &str); N]) -> String {
-    let present = terms.into_iter().filter(|(count, _)| *count > 0);
+pub(super) fn labelled_counts<const N: usize>(labelled_counts: [(u64, &str); N]) -> String {
+    let present = labelled_counts.into_iter().filter(|(count, _)| *count > 0);
     present.map(|(count, words)| format!("{} {words}", grouped(count))).collect::<Vec<_>>().join(", ")
 }
 
@@ -79,24 +79,26 @@ pub(super) fn in_brackets(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!(" ({text})") }
 }
 
-fn sites(unpacked: &UnpackStatus) -> Block {
+fn sites(unpacked: &UnpackStatus) -> FigureBlock {
     let packs = counted(unpacked.packs, "pack", "packs");
-    let mut block =
-        Block::new("sites", vec![format!("{} known, {packs} since the start", grouped(unpacked.topics))]);
+    let mut block = FigureBlock::new(
+        "sites",
+        vec![format!("{} known, {packs} since the start", grouped(unpacked.topics))],
+    );
     block.detail_lines("unpacked", unpack::lines(unpacked));
     block
 }
 
-fn clients(overview: &Overview) -> Block {
+fn clients(overview: &Overview) -> FigureBlock {
     let clients = &overview.clients;
     let mut line = format!("{} connected", grouped(clients.connected));
     if clients.offline > 0 {
         line += &format!(", {} offline with a session", grouped(clients.offline));
     }
 
-    let mut block = Block::new("clients", vec![line]);
+    let mut block = FigureBlock::new("clients", vec![line]);
     let [qos0, qos1, qos2] = clients.received;
-    let by_qos = in_brackets(&terms([(qos0, "at QoS 0"), (qos1, "at QoS 1"), (qos2, "at QoS 2")]));
+    let by_qos = in_brackets(&labelled_counts([(qos0, "at QoS 0"), (qos1, "at QoS 1"), (qos2, "at QoS 2")]));
     let volume = |count: u64, size: u64| format!("{}, {}", messages(count), bytes(size));
     block.detail("subscriptions", grouped(clients.subscriptions));
     block.detail("retained", messages(clients.retained));
@@ -107,8 +109,8 @@ fn clients(overview: &Overview) -> Block {
         (clients.skipped_qos0, "at QoS 0 for offline or slow clients"),
         (clients.skipped_oversized, "too large for their client"),
     ];
-    block.detail("not delivered", terms(skipped));
-    block.detail("not retained", terms([(clients.not_retained, "for lack of room")]));
+    block.detail("not delivered", labelled_counts(skipped));
+    block.detail("not retained", labelled_counts([(clients.not_retained, "for lack of room")]));
     block
 }
 
@@ -125,20 +127,20 @@ fn rejected(clients: &ClientsView) -> String {
     present.map(|(count, one, many, why)| counted(count, one, many) + why).collect::<Vec<_>>().join(", ")
 }
 
-fn prepared(overview: &Overview) -> Block {
+fn prepared(overview: &Overview) -> FigureBlock {
     let line = overview.prepared.oldest.first().map(|oldest| {
         let count = counted(overview.prepared.total, "transaction", "transactions");
         format!("{count}, the oldest for {}", span(overview.now.saturating_sub(oldest.since) / 1000))
     });
-    Block::new("prepared", Vec::from_iter(line))
+    FigureBlock::new("prepared", Vec::from_iter(line))
 }
 
 /// The local queues that hold messages: the headline's, and then the longest.
-fn queues(overview: &Overview, named: usize) -> Block {
+fn queues(overview: &Overview, named: usize) -> FigureBlock {
     let queued = &overview.queued;
     let all = queued.local();
     if all.queues == 0 {
-        return Block::new("queues", vec!["nothing is queued for local clients".to_owned()]);
+        return FigureBlock::new("queues", vec!["nothing is queued for local clients".to_owned()]);
     }
 
     let mut shown: Vec<&QueueView> = queued.largest.iter().collect();
@@ -157,13 +159,16 @@ fn queues(overview: &Overview, named: usize) -> Block {
         ));
     }
 
-    let mut block = Block::new("queues", lines);
+    let mut block = FigureBlock::new("queues", lines);
     if all.queues > 1 {
         block.detail(
             "local total",
             format!("{} without bridges; a message counts in each of its queues", grouped(all.messages)),
         );
-        block.detail("by kind", terms(queued.local_kinds().map(|(words, sum)| (sum.messages, words))));
+        block.detail(
+            "by kind",
+            labelled_counts(queued.local_kinds().map(|(words, sum)| (sum.messages, words))),
+        );
     }
     block
 }
@@ -180,7 +185,7 @@ fn queue_line(queue: &QueueView, all: &[QueueView]) -> String {
         short_name(&shown_name(queue, all)),
         in_brackets(kind),
         grouped(queue.messages),
-        in_brackets(&terms([(in_flight, "of them in flight")])),
+        in_brackets(&labelled_counts([(in_flight, "of them in flight")])),
     );
     // Omit "no consumer" for a dead-letter queue, where that is normal: its messages wait for an operator.
     let is_unread_dead = queue.queue_kind() == QueueKind::DeadLetters && queue.consumers == 0;
@@ -190,13 +195,13 @@ fn queue_line(queue: &QueueView, all: &[QueueView]) -> String {
     line
 }
 
-fn losses(overview: &Overview) -> Block {
+fn losses(overview: &Overview) -> FigureBlock {
     let losses = &overview.losses;
     let line = (!losses.is_empty()).then(|| format!("since the start: {}", losses_in_words(losses)));
-    Block::new("losses", Vec::from_iter(line))
+    FigureBlock::new("losses", Vec::from_iter(line))
 }
 
-fn disk(overview: &Overview) -> Block {
+fn disk(overview: &Overview) -> FigureBlock {
     let disk = &overview.disk;
     let room = disk.room_bytes.map(|room| format!("{} free for messages", bytes(room)));
     let full = disk.shown_full_in_s().map(|seconds| format!("full in {}", span(seconds)));
@@ -206,7 +211,7 @@ fn disk(overview: &Overview) -> Block {
     let parts: Vec<String> = room.into_iter().chain(full).chain(written).collect();
     let line = if parts.is_empty() { "its free space is not known yet".to_owned() } else { parts.join(", ") };
 
-    let mut block = Block::new("disk", vec![line]);
+    let mut block = FigureBlock::new("disk", vec![line]);
     block.detail("store", format!("{} on disk", bytes(disk.file_bytes)));
     for backlog in &disk.backlogs {
         block.detail("backlog file", backlog_file(backlog));
@@ -224,9 +229,9 @@ fn backlog_file(backlog: &BacklogSnapshot) -> String {
     format!("{}: {state}, {}", short_name(&backlog.name), plain(&backlog.file, 400))
 }
 
-fn memory(overview: &Overview) -> Block {
+fn memory(overview: &Overview) -> FigureBlock {
     let process = &overview.process;
     let most = bytes(process.memory_max_bytes);
     let line = format!("{} of resident memory (the limits allow up to {most})", bytes(process.memory_bytes));
-    Block { is_main: false, ..Block::new("process", vec![line]) }
+    FigureBlock { is_main: false, ..FigureBlock::new("process", vec![line]) }
 }

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use tidegate_admin::Overview;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::text::table::cut;
 use tidegate_model::text::wrap::{fitted, hanging};
 use tidegate_model::text::{counted, instant, span, version};
 
 use super::bridges::pending_resends;
-use super::figures::{Block, blocks};
-use crate::advice::Advice;
-use crate::output::Screen;
+use super::figures::{FigureBlock, blocks};
+use crate::advice::AdviceFormatter;
+use crate::output::TerminalSize;
 use crate::text::wrapped;
 
 /// The most bridges, and the most queues, that the brief form names.
@@ -25,10 +25,10 @@ const DETAIL_COLUMNS: usize = 17;
 const PROBLEMS: &str = "\nPROBLEMS\n";
 
 /// All figures and problems. Without `columns`, as in a pipe, each figure stays on one line.
-pub(super) fn whole(overview: &Overview, advice: &Advice, columns: Option<usize>) -> String {
+pub(super) fn whole(overview: &Overview, advice: &AdviceFormatter, columns: Option<usize>) -> String {
     let blocks: Vec<String> =
         blocks(overview, usize::MAX).iter().map(|block| detailed(block, columns)).collect();
-    let mut out = head(overview) + &blocks.join("\n") + &loose_notes(overview);
+    let mut out = head(overview) + &blocks.join("\n") + &headline_hints(overview);
     for resend in pending_resends(overview) {
         out += &format!("\n{}", advice.remedy(&resend, 0));
     }
@@ -42,7 +42,11 @@ pub(super) fn whole(overview: &Overview, advice: &Advice, columns: Option<usize>
 
 /// The main figures and as many problems as fit one screen. The first problem has its remedy, and later ones
 /// may have only their first line. Fewer bridges and queues are named if that makes room for them.
-pub(super) fn brief(overview: &Overview, advice: &Advice, Screen { columns, lines }: Screen) -> String {
+pub(super) fn brief(
+    overview: &Overview,
+    advice: &AdviceFormatter,
+    TerminalSize { columns, lines }: TerminalSize,
+) -> String {
     let problems: Vec<String> =
         problems(overview, advice).iter().map(|problem| fitted(problem, columns)).collect();
     let footer = |more: &str| {
@@ -59,7 +63,7 @@ pub(super) fn brief(overview: &Overview, advice: &Advice, Screen { columns, line
         let main = blocks.iter().filter(|block| block.is_main);
         let figures: String = main.map(|block| summary(block, Some(columns))).collect();
         let first = problems.first().map(|first| format!("{PROBLEMS}{first}")).unwrap_or_default();
-        fitted(&(head(overview) + &figures + &loose_notes(overview)), columns) + &first
+        fitted(&(head(overview) + &figures + &headline_hints(overview)), columns) + &first
     };
     let fitting = [(NAMED_MAX, later.len().min(LATER_PROBLEMS_MIN)), (NAMED_MAX - 1, 0)]
         .into_iter()
@@ -93,12 +97,12 @@ fn head(overview: &Overview) -> String {
     wrapped(&format!("{title}\n\n{}.", overview.health.headline), 0) + "\n"
 }
 
-fn summary(block: &Block, columns: Option<usize>) -> String {
+fn summary(block: &FigureBlock, columns: Option<usize>) -> String {
     let labels = std::iter::once(block.label).chain(std::iter::repeat(""));
     labels.zip(&block.lines).map(|(label, text)| row(label, LABEL_COLUMNS, text, columns)).collect()
 }
 
-fn detailed(block: &Block, columns: Option<usize>) -> String {
+fn detailed(block: &FigureBlock, columns: Option<usize>) -> String {
     let detail = |(label, text): &(&str, String)| row(&format!("  {label}"), DETAIL_COLUMNS, text, columns);
     summary(block, columns) + &block.details.iter().map(detail).collect::<String>()
 }
@@ -108,7 +112,7 @@ fn row(label: &str, indent: usize, text: &str, columns: Option<usize>) -> String
 }
 
 /// What the gateway adds to its headline, unless that stands with the headline's problem.
-fn loose_notes(overview: &Overview) -> String {
+fn headline_hints(overview: &Overview) -> String {
     let health = &overview.health;
     let is_with_problem = health.problems.iter().any(|problem| problem.in_headline);
     if is_with_problem || health.notes.is_empty() {
@@ -119,14 +123,14 @@ fn loose_notes(overview: &Overview) -> String {
 
 /// A paragraph for each problem, the headline's first, and for each loss that has a remedy. A remedy that
 /// several problems share is given once.
-fn problems(overview: &Overview, advice: &Advice) -> Vec<String> {
+fn problems(overview: &Overview, advice: &AdviceFormatter) -> Vec<String> {
     let health = &overview.health;
     let (reported, others): (Vec<_>, Vec<_>) = health.problems.iter().partition(|one| one.in_headline);
     let mut given = BTreeSet::from([""]);
     let mut paragraphs = Vec::new();
     for problem in reported.into_iter().chain(others) {
-        let notes = if problem.in_headline { health.notes.as_str() } else { "" };
-        let mut paragraph = wrapped(format!("{} {notes}", problem.text).trim_end(), 2);
+        let hints = if problem.in_headline { health.notes.as_str() } else { "" };
+        let mut paragraph = wrapped(format!("{} {hints}", problem.text).trim_end(), 2);
         if given.insert(problem.hint.as_str()) {
             paragraph += &advice.remedy(&problem.remedy(), 4);
         }
@@ -139,7 +143,7 @@ fn problems(overview: &Overview, advice: &Advice) -> Vec<String> {
     paragraphs
 }
 
-fn after_remedies(overview: &Overview, advice: &Advice) -> String {
+fn after_remedies(overview: &Overview, advice: &AdviceFormatter) -> String {
     let has_remedy = overview.health.problems.iter().any(|problem| !problem.hint.is_empty());
     match advice.after_remedies() {
         Some(sentence) if has_remedy => wrapped(&sentence, 0),

@@ -19,14 +19,14 @@ use std::process::ExitCode;
 
 use clap::Args;
 use tidegate_admin::Overview;
-use tidegate_admin::report::overview::alert::Alert;
-use tidegate_model::refusals::text::plain;
+use tidegate_admin::report::overview::alert::AlertCondition;
+use tidegate_model::rejections::text::plain;
 
 use super::local::LocalArgs;
-use super::versions::{self, Version};
+use super::versions::{self, GatewayVersion};
 use super::via_upstream::{AdminClient, RemoteArgs};
-use crate::advice::Advice;
-use crate::output::{Screen, note, show, show_json, show_with_verdict};
+use crate::advice::AdviceFormatter;
+use crate::output::{TerminalSize, show, show_json, show_notice, show_with_verdict};
 use crate::{SettingsArgs, say};
 
 /// The exit code when a condition of `--alert` is met.
@@ -54,7 +54,7 @@ pub struct StatusArgs {
     overview: bool,
     /// Exits with 2 if the condition holds: offline=15m, full=7d, waiting=100000 or overdue=1; repeatable.
     #[arg(long, value_name = "CONDITION", conflicts_with_all = ["json", "overview"])]
-    alert: Vec<Alert>,
+    alert: Vec<AlertCondition>,
     #[command(flatten)]
     far: RemoteArgs,
 }
@@ -73,9 +73,10 @@ pub fn status(args: &StatusArgs) -> anyhow::Result<ExitCode> {
 
     let body = reach.get(if args.json { "/status" } else { "/api/v1/overview" })?;
     let code = print(args, &body, &settings, &reach)?;
-    let running = if args.json { serde_json::from_str(&body).ok() } else { Version::in_overview(&body) };
+    let running =
+        if args.json { serde_json::from_str(&body).ok() } else { GatewayVersion::in_overview(&body) };
     if let Some(line) = running.and_then(|running| running.difference(&reach)) {
-        note(&format!("{line}\n"));
+        show_notice(&format!("{line}\n"));
     }
     Ok(code)
 }
@@ -91,17 +92,17 @@ fn print(
         show_json(body)?;
         return Ok(ExitCode::SUCCESS);
     }
-    note(&super::omissions(body));
+    show_notice(&super::omissions(body));
     let overview: Overview = super::decode(body)?;
     if !args.alert.is_empty() {
         return alert(&args.alert, &overview);
     }
 
     let advice = match &args.socket {
-        Some(socket) => Advice::of_socket(socket),
-        None => Advice::new(settings, reach),
+        Some(socket) => AdviceFormatter::of_socket(socket),
+        None => AdviceFormatter::new(settings, reach),
     };
-    match Screen::stdout() {
+    match TerminalSize::stdout() {
         Some(screen) if !args.all => say(&layout::brief(&overview, &advice, screen))?,
         screen => {
             let whole = layout::whole(&overview, &advice, screen.map(|screen| screen.columns));
@@ -111,13 +112,13 @@ fn print(
     Ok(ExitCode::SUCCESS)
 }
 
-fn alert(alerts: &[Alert], overview: &Overview) -> anyhow::Result<ExitCode> {
-    let holds: Vec<String> = alerts.iter().filter_map(|alert| alert.holds(overview)).collect();
+fn alert(alerts: &[AlertCondition], overview: &Overview) -> anyhow::Result<ExitCode> {
+    let triggered: Vec<String> = alerts.iter().filter_map(|alert| alert.evaluate(overview)).collect();
     let gateway = plain(&overview.gateway.id, 60);
-    if holds.is_empty() {
+    if triggered.is_empty() {
         show(&format!("{gateway}: {}\n", overview.health.headline))?;
         return Ok(ExitCode::SUCCESS);
     }
-    show(&format!("{gateway}: {}\n", holds.join(", ")))?;
+    show(&format!("{gateway}: {}\n", triggered.join(", ")))?;
     Ok(ExitCode::from(EXIT_ALERT))
 }

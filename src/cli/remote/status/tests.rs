@@ -2,19 +2,19 @@ use tidegate_admin::Overview;
 use tidegate_admin::report::overview::{
     BridgeView, HealthView, LinkView, LossView, Problem, QueueKind, QueueView, QueuedView,
 };
-use tidegate_model::status::{BudgetStatus, DataUsage, Terms};
+use tidegate_model::status::{BudgetStatus, DataUsage, LedgerCounts};
 use tidegate_model::text::remedy::Remedy;
 
 use super::layout::{brief, whole};
-use crate::advice::Advice;
-use crate::output::Screen;
+use crate::advice::AdviceFormatter;
+use crate::output::TerminalSize;
 
 fn on_terminal(overview: &Overview) -> String {
-    brief(overview, &Advice::default(), Screen { columns: 80, lines: 23 })
+    brief(overview, &AdviceFormatter::default(), TerminalSize { columns: 80, lines: 23 })
 }
 
 fn in_pipe(overview: &Overview) -> String {
-    whole(overview, &Advice::default(), None)
+    whole(overview, &AdviceFormatter::default(), None)
 }
 
 fn problem(text: &str, hint: &str, in_headline: bool) -> Problem {
@@ -26,7 +26,7 @@ fn problem(text: &str, hint: &str, in_headline: bool) -> Problem {
 fn outage(bridges: usize, queues: usize) -> Overview {
     let mut overview = Overview { now: 60_000, ..Overview::default() };
     for name in (0..bridges).map(|number| format!("dc-{number}")) {
-        let ledger = Terms { matched: 12, acknowledged: 5, waiting: 7, ..Terms::default() };
+        let ledger = LedgerCounts { matched: 12, acknowledged: 5, waiting: 7, ..LedgerCounts::default() };
         overview.bridges.push(BridgeView { name: name.clone(), ledger, ..BridgeView::default() });
         overview.links.push(LinkView { name, state: "away".into(), ..LinkView::default() });
     }

@@ -1,16 +1,18 @@
 //! Bridges and queues, with the figures and the problems that `status` and `queue list` show.
 
 use tidegate_admin::Overview;
-use tidegate_admin::report::overview::{BridgeView, LinkView, Problem, QueueHolder, QueueKind, QueueView};
+use tidegate_admin::report::overview::{
+    BridgeView, LinkView, Problem, QueueConsumerView, QueueKind, QueueView,
+};
 use tidegate_admin::report::table::bytes;
 use tidegate_model::SharedSort;
-use tidegate_model::link::queue_names::BridgeQueues;
-use tidegate_model::refusals::text::{grouped, word};
+use tidegate_model::bridge::queue_names::BridgeQueueSelector;
+use tidegate_model::rejections::text::{grouped, word};
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{cause, counted, name, span};
 
 use super::{expired, shown};
-use crate::advice::Advice;
+use crate::advice::AdviceFormatter;
 use crate::remote::clients;
 use crate::remote::decode;
 use crate::remote::queue::list::{called, consumers_in_words};
@@ -18,11 +20,15 @@ use crate::remote::via_upstream::AdminClient;
 use crate::text::wrapped;
 
 /// The most consumers that a sentence names. `queue show` has more.
-const HOLDERS_NAMED_MAX: usize = 8;
+const CONSUMERS_NAMED_MAX: usize = 8;
 
 /// A paragraph for each bridge and queue that is called `wanted`. That of a session belongs to its client,
 /// and has one here only for the messages that it has rejected.
-pub(super) fn describe(wanted: &str, reach: &AdminClient, advice: &Advice) -> anyhow::Result<Vec<String>> {
+pub(super) fn describe(
+    wanted: &str,
+    reach: &AdminClient,
+    advice: &AdviceFormatter,
+) -> anyhow::Result<Vec<String>> {
     let queues = called(reach, wanted)?;
     let is_session = |queue: &QueueView| queue.queue_kind() == QueueKind::Session;
     let delays_of_session = queues.iter().filter(|queue| is_session(queue)).flat_map(|queue| {
@@ -36,7 +42,7 @@ pub(super) fn describe(wanted: &str, reach: &AdminClient, advice: &Advice) -> an
     let overview: Overview = decode(&reach.get("/api/v1/overview?history=0")?)?;
 
     // Reduce the queue name of one central broker, or of one priority, to the name of its link.
-    let link = BridgeQueues::parse(wanted).map_or(wanted, |queues| queues.link);
+    let link = BridgeQueueSelector::parse(wanted).map_or(wanted, |queues| queues.link);
     let is_called = |bridge: &&BridgeView| {
         let links = overview.links_of(bridge).map(|link| &link.name);
         links.chain([&bridge.name]).any(|name| QueueKind::Bridge.is_called(name, link))
@@ -48,7 +54,7 @@ pub(super) fn describe(wanted: &str, reach: &AdminClient, advice: &Advice) -> an
     Ok(bridges.chain(local.map(|one| queue(one, &overview, advice))).chain(delays_of_session).collect())
 }
 
-fn bridge(bridge: &BridgeView, overview: &Overview, advice: &Advice) -> String {
+fn bridge(bridge: &BridgeView, overview: &Overview, advice: &AdviceFormatter) -> String {
     let mut links: Vec<&LinkView> = overview.links_of(bridge).collect();
     links.shared_sort_by_key(|link| !link.is_offline());
     let mut sentences: Vec<String> = links.iter().map(|link| connection(link, overview)).collect();
@@ -70,11 +76,12 @@ fn bridge(bridge: &BridgeView, overview: &Overview, advice: &Advice) -> String {
         out += &advice.remedy(&remedy, 2);
     }
 
-    let is_about_it = |problem: &&Problem| {
-        let is_told = links.iter().any(|link| problem.is_outage_of(&link.name));
-        !is_told && (problem.subject == bridge.name || links.iter().any(|link| link.name == problem.subject))
+    let is_about_bridge = |problem: &&Problem| {
+        let is_already_shown = links.iter().any(|link| problem.is_outage_of(&link.name));
+        !is_already_shown
+            && (problem.subject == bridge.name || links.iter().any(|link| link.name == problem.subject))
     };
-    out + &problems(overview.health.problems.iter().filter(is_about_it), advice)
+    out + &problems(overview.health.problems.iter().filter(is_about_bridge), advice)
 }
 
 /// The state of the connection to one central broker.
@@ -93,7 +100,7 @@ fn connection(link: &LinkView, overview: &Overview) -> String {
     }
 }
 
-fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
+fn queue(queue: &QueueView, overview: &Overview, advice: &AdviceFormatter) -> String {
     let label = shown(queue.label());
     let kind = match queue.queue_kind() {
         QueueKind::DeadLetters => "dead-letter queue",
@@ -102,10 +109,13 @@ fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
     let consumers = consumers_in_words(queue).map(|consumers| format!(": {consumers}")).unwrap_or_default();
     let mut sentences = vec![format!("{label} is a {kind}{consumers}.")];
     sentences.push(queued(queue.messages, Some(queue.bytes), queue.oldest_ms));
-    if let Some(held) = queue.activity.map(|activity| activity.in_flight).filter(|held| *held > 0) {
-        sentences.push(format!("Consumers hold {} of them in flight, not yet acknowledged.", grouped(held)));
+    if let Some(in_flight) =
+        queue.activity.map(|activity| activity.in_flight).filter(|in_flight| *in_flight > 0)
+    {
+        sentences
+            .push(format!("Consumers hold {} of them in flight, not yet acknowledged.", grouped(in_flight)));
     }
-    sentences.extend(holders(queue));
+    sentences.extend(in_flight_by_consumer(queue));
     sentences.extend(delays(queue));
     sentences.extend(queue.activity.and_then(|activity| expired(activity.expired)));
     if queue.dropped > 0 {
@@ -115,25 +125,26 @@ fn queue(queue: &QueueView, overview: &Overview, advice: &Advice) -> String {
 
     let show = advice.command(&["tidegate", "queue", "show", &argument(&queue.name, "QUEUE")]);
     let subjects = [queue.name.clone(), queue.queue_kind().broker_name(queue.label())];
-    let about_it = overview.health.problems.iter().filter(|problem| subjects.contains(&problem.subject));
-    format!("{}  All figures:  {show}\n{}", wrapped(&sentences.join(" "), 0), problems(about_it, advice))
+    let own_problems = overview.health.problems.iter().filter(|problem| subjects.contains(&problem.subject));
+    format!("{}  All figures:  {show}\n{}", wrapped(&sentences.join(" "), 0), problems(own_problems, advice))
 }
 
 /// `Of these, worker-1 holds 10, worker-2 holds 1.`, or only the names if none has a message in flight.
-fn holders(queue: &QueueView) -> Option<String> {
-    let named = || queue.holders.iter().take(HOLDERS_NAMED_MAX);
-    let name =
-        |holder: &QueueHolder| shown(&clients::label(&holder.client, holder.stomp_client_id.as_deref()));
-    let listed: u64 = named().map(|holder| holder.in_flight).sum();
+fn in_flight_by_consumer(queue: &QueueView) -> Option<String> {
+    let named = || queue.holders.iter().take(CONSUMERS_NAMED_MAX);
+    let name = |consumer: &QueueConsumerView| {
+        shown(&clients::label(&consumer.client, consumer.stomp_client_id.as_deref()))
+    };
+    let listed: u64 = named().map(|consumer| consumer.in_flight).sum();
     if listed == 0 {
-        let mut names: Vec<String> = named().map(|holder| name(holder).into()).collect();
+        let mut names: Vec<String> = named().map(|consumer| name(consumer).into()).collect();
         let others = (queue.holders.len() - names.len()) as u64 + queue.holders_omitted;
         names.extend((others > 0).then(|| format!("{} more", grouped(others))));
         return (!names.is_empty()).then(|| format!("Its consumers: {}.", names.join(", ")));
     }
 
     let mut parts: Vec<String> =
-        named().map(|holder| format!("{} holds {}", name(holder), grouped(holder.in_flight))).collect();
+        named().map(|consumer| format!("{} holds {}", name(consumer), grouped(consumer.in_flight))).collect();
     let others = queue.activity?.in_flight.saturating_sub(listed);
     if others > 0 {
         parts.push(format!("others hold {}", grouped(others)));
@@ -174,7 +185,7 @@ fn queued(count: u64, size: Option<u64>, oldest_ms: Option<u64>) -> String {
 }
 
 /// A paragraph for each problem, with its remedy.
-fn problems<'a>(problems: impl Iterator<Item = &'a Problem>, advice: &Advice) -> String {
+fn problems<'a>(problems: impl Iterator<Item = &'a Problem>, advice: &AdviceFormatter) -> String {
     let mut out = String::new();
     for problem in problems {
         out += &format!("\n{}{}", wrapped(&problem.text, 0), advice.remedy(&problem.remedy(), 2));

@@ -2,9 +2,9 @@
 
 use tidegate_admin::report::table::bytes;
 use tidegate_admin::request::clients::{
-    Client, ClientDetails, Connection, OpenTransaction, SentTo, Subscription,
+    ClientDetails, ClientSummary, ConnectionRecord, OpenTransaction, PublishedTopic, Subscription,
 };
-use tidegate_model::refusals::text::grouped;
+use tidegate_model::rejections::text::grouped;
 use tidegate_model::status::QueueKind;
 use tidegate_model::text::{duration, instant, messages};
 
@@ -59,7 +59,7 @@ fn state(name: &str, known: &ClientDetails, now: u64) -> String {
     lines.iter().flatten().map(|line| wrapped(line, 0)).collect()
 }
 
-fn connected(name: &str, client: &Client, known: &ClientDetails, now: u64) -> String {
+fn connected(name: &str, client: &ClientSummary, known: &ClientDetails, now: u64) -> String {
     let from = client.address.as_deref().unwrap_or("this machine");
     let user = as_user(client.user.as_deref());
     let protocol = client.protocol.as_deref().unwrap_or("an unknown protocol");
@@ -77,7 +77,7 @@ fn connected(name: &str, client: &Client, known: &ClientDetails, now: u64) -> St
 }
 
 /// Why the gateway does not read from the client.
-fn wait(client: &Client) -> Option<String> {
+fn wait(client: &ClientSummary) -> Option<String> {
     let reason = match client.waits_for.as_deref()? {
         "room" => "its last message waits for room in a full queue, or on the disk",
         "consumer" => "its last message waits for a consumer to catch up",
@@ -91,7 +91,7 @@ fn wait(client: &Client) -> Option<String> {
     Some(format!("The gateway does not read from it now: {reason}."))
 }
 
-fn offline(name: &str, client: &Client, now: u64) -> String {
+fn offline(name: &str, client: &ClientSummary, now: u64) -> String {
     let since = client.away_since.map(|since| format!(" for {}", duration(now.saturating_sub(since))));
     let kept = match client.kept_s {
         Some(seconds) => format!("kept for {} after it disconnects", duration(seconds * 1000)),
@@ -101,7 +101,7 @@ fn offline(name: &str, client: &Client, now: u64) -> String {
 }
 
 /// How the last connection ended; `None`: it is open.
-fn ending(last: &Connection, user: Option<&str>) -> Option<String> {
+fn ending(last: &ConnectionRecord, user: Option<&str>) -> Option<String> {
     let why = last.text.as_ref()?;
     let from = last.address.as_deref().unwrap_or("this machine");
     let advice = if last.is_lost() { " Check its power and network." } else { "" };
@@ -113,7 +113,7 @@ fn as_user(user: Option<&str>) -> String {
 }
 
 /// What is queued for the client, and what it has in flight, which may include jobs from other queues.
-fn backlog(client: &Client) -> String {
+fn backlog(client: &ClientSummary) -> String {
     let mut sentences = Vec::new();
     if client.queued() > 0 {
         let queued = counted(client.queued(), "message is", "messages are");
@@ -130,10 +130,10 @@ fn backlog(client: &Client) -> String {
         sentences.push(format!("{queued} queued in its durable subscriptions."));
     }
     if client.under_way > 0 {
-        let held = messages(client.under_way);
+        let in_flight = messages(client.under_way);
         sentences.push(match client.connected {
-            true => format!("It holds {held} in flight: sent to it, and not yet acknowledged."),
-            false => format!("It has left {held} unacknowledged."),
+            true => format!("It holds {in_flight} in flight: sent to it, and not yet acknowledged."),
+            false => format!("It has left {in_flight} unacknowledged."),
         });
     }
 
@@ -154,7 +154,7 @@ fn subscription(one: &Subscription) -> String {
     };
     match queue.in_flight {
         0 => format!("{filter} ({source})"),
-        held => format!("{filter} ({source}), {} in flight", grouped(held)),
+        in_flight => format!("{filter} ({source}), {} in flight", grouped(in_flight)),
     }
 }
 
@@ -163,7 +163,7 @@ fn transaction(open: &OpenTransaction) -> String {
 }
 
 /// The count is a lower bound, because the messages of a fast client are only sampled.
-fn published(sent: &SentTo, now: u64) -> String {
+fn published(sent: &PublishedTopic, now: u64) -> String {
     let ago = duration(now.saturating_sub(sent.last));
     format!("{}, last {ago} ago (at least {})", sent.topic, messages(sent.count))
 }
@@ -180,7 +180,7 @@ fn rules(known: &ClientDetails) -> String {
     rows("ACL", rules.iter().cloned()) + &row("", &otherwise)
 }
 
-fn connection(one: &Connection, now: u64) -> String {
+fn connection(one: &ConnectionRecord, now: u64) -> String {
     let since = instant(one.connected);
     let from = one.address.as_deref().unwrap_or("this machine");
     let length = duration(one.disconnected.unwrap_or(now).saturating_sub(one.connected));

@@ -2,39 +2,39 @@
 
 use std::net::IpAddr;
 
-use tidegate_admin::report::refused::Refused;
-use tidegate_admin::request::clients::{Client, ClientDetails, ClientStates};
-use tidegate_model::refusals::text::grouped;
+use tidegate_admin::report::rejections::RejectionView;
+use tidegate_admin::request::clients::{ClientDetails, ClientStates, ClientSummary};
+use tidegate_model::rejections::text::grouped;
 use tidegate_model::text::duration;
 
 use super::client::is_client;
 use super::shown;
-use crate::advice::Advice;
+use crate::advice::AdviceFormatter;
 use crate::text::{counted, wrapped};
 
 /// A user or an address, with its clients.
-pub(super) struct Group<'a> {
+pub(super) struct ClientGroup<'a> {
     /// Such as `User pump-2`.
     title: String,
     /// The listed clients whose ID is not the name of the group itself, the most recently active first.
-    pub members: Vec<&'a Client>,
+    pub members: Vec<&'a ClientSummary>,
     /// The number of further members, which the gateway has not listed.
     unlisted: u64,
     /// The states of all its clients.
     states: ClientStates,
 }
 
-impl<'a> Group<'a> {
+impl<'a> ClientGroup<'a> {
     /// The user or address `name`. `None`: there is none, or its only client has the same name.
     pub(super) fn of(name: &'a str, known: &'a ClientDetails) -> Option<Self> {
         Self::of_user(name, known).or_else(|| Self::of_address(name, known))
     }
 
     fn of_user(name: &'a str, known: &'a ClientDetails) -> Option<Self> {
-        let refused: Vec<_> = known.refused.iter().filter(|refused| refused.user == name).collect();
+        let rejected: Vec<_> = known.refused.iter().filter(|rejected| rejected.user == name).collect();
         let is_own_user = is_client(known) && known.user.as_deref() == Some(name);
-        let has_others = !known.user_clients.is_empty() || refused.iter().any(|one| one.client != name);
-        let is_unused = known.is_user == Some(true) && !is_own_user && refused.is_empty();
+        let has_others = !known.user_clients.is_empty() || rejected.iter().any(|one| one.client != name);
+        let is_unused = known.is_user == Some(true) && !is_own_user && rejected.is_empty();
         if !has_others && !is_unused {
             return None;
         }
@@ -50,7 +50,7 @@ impl<'a> Group<'a> {
 
     fn of_address(name: &'a str, known: &'a ClientDetails) -> Option<Self> {
         let address = name.parse::<IpAddr>().ok()?.to_canonical().to_string();
-        let is_from_there = |refused: &Refused| refused.address.as_ref() == Some(&address);
+        let is_from_there = |rejected: &RejectionView| rejected.address.as_ref() == Some(&address);
         let total = known.address_clients_total;
         if total == 0 && !known.refused.iter().any(is_from_there) {
             return None;
@@ -85,7 +85,7 @@ impl<'a> Group<'a> {
     }
 
     /// A line for each member. `None`: there is none.
-    pub(super) fn list(&self, advice: &Advice, now: u64) -> Option<String> {
+    pub(super) fn list(&self, advice: &AdviceFormatter, now: u64) -> Option<String> {
         if self.members.is_empty() {
             return None;
         }
@@ -99,16 +99,16 @@ impl<'a> Group<'a> {
     }
 }
 
-fn line(client: &Client, now: u64) -> String {
+fn line(client: &ClientSummary, now: u64) -> String {
     let state = match (client.connected, client.away_since) {
         (true, _) => "connected".to_owned(),
         (false, Some(at)) => format!("offline for {}", duration(now.saturating_sub(at))),
         (false, None) => "offline".to_owned(),
     };
     let from = client.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
-    let held = match client.under_way {
+    let in_flight = match client.under_way {
         0 => String::new(),
         count => format!(", holds {}", counted(count, "unacknowledged message", "unacknowledged messages")),
     };
-    format!("  {}{from}: {state}{held}\n", shown(&client.client))
+    format!("  {}{from}: {state}{in_flight}\n", shown(&client.client))
 }

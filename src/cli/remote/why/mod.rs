@@ -13,21 +13,21 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::Args;
-use tidegate_admin::report::refused::Refused;
+use tidegate_admin::report::rejections::RejectionView;
 use tidegate_admin::request::clients::{ClientDetails, ClientEnvelope, ClientResponse};
-use tidegate_model::refusals::Cause;
-use tidegate_model::refusals::text::plain;
-use tidegate_model::status::{Overdue, OverdueDevice};
+use tidegate_model::rejections::RejectionCause;
+use tidegate_model::rejections::text::plain;
+use tidegate_model::status::{OverdueDevice, OverdueDevices};
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{duration, some_of};
 
 use super::local::LocalArgs;
 use super::via_upstream::{AdminClient, RemoteArgs};
 use super::{decode, omissions};
-use crate::advice::Advice;
-use crate::output::{Screen, show_json, show_with_verdict};
+use crate::advice::AdviceFormatter;
+use crate::output::{TerminalSize, show_json, show_with_verdict};
 use crate::text::{counted, times, wrapped};
-use group::Group;
+use group::ClientGroup;
 
 /// Bytes of a name, a filter or a rule that are shown.
 const TEXT_BYTES_MAX: usize = 200;
@@ -60,12 +60,12 @@ pub fn why(args: &WhyArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
 
-    let ClientEnvelope { answer, now, overdue, .. } = decode(&body)?;
+    let ClientEnvelope { answer: response, now, overdue, .. } = decode(&body)?;
     let overdue = overdue.unwrap_or_default();
-    let advice = Advice::new(&args.local.settings(), &reach);
-    let (text, verdict) = match (answer, name) {
-        (ClientResponse::Refused(refused), _) => {
-            let (rejections, verdict) = all_rejections(refused, &advice, now);
+    let advice = AdviceFormatter::new(&args.local.settings(), &reach);
+    let (text, verdict) = match (response, name) {
+        (ClientResponse::Refused(rejected), _) => {
+            let (rejections, verdict) = all_rejections(rejected, &advice, now);
             (all_overdue(&overdue) + &rejections, verdict)
         }
         (ClientResponse::Client(known), Some(name)) => {
@@ -84,7 +84,7 @@ fn path_of(name: &str) -> String {
 }
 
 /// The paragraph on all overdue devices. Empty if there are none.
-fn all_overdue(overdue: &Overdue) -> String {
+fn all_overdue(overdue: &OverdueDevices) -> String {
     if overdue.count == 0 {
         return String::new();
     }
@@ -99,38 +99,38 @@ fn overdue_device(device: &OverdueDevice) -> String {
 }
 
 /// The paragraph on the overdue sensors of a hub that have none of their own.
-fn unlisted_overdue(overdue: &Overdue) -> Option<String> {
+fn unlisted_overdue(overdue: &OverdueDevices) -> Option<String> {
     let more = counted(overdue.unlisted(), "more overdue device is", "more overdue devices are");
     (overdue.unlisted() > 0)
         .then(|| wrapped(&format!("{more} not listed here, but in the list of clients."), 0))
 }
 
 /// The list of rejections, and its verdict.
-fn all_rejections(mut refused: Vec<Refused>, advice: &Advice, now: u64) -> (String, String) {
-    if refused.is_empty() {
+fn all_rejections(mut rejected: Vec<RejectionView>, advice: &AdviceFormatter, now: u64) -> (String, String) {
+    if rejected.is_empty() {
         return ("No client has been rejected since the gateway started.\n".to_owned(), String::new());
     }
-    if Screen::stdout().is_some() {
+    if TerminalSize::stdout().is_some() {
         // On a terminal, list the most recent rejection last, since the end of the list stays in view.
-        refused.reverse();
+        rejected.reverse();
     }
 
-    let count = counted(refused.len() as u64, "entry", "entries");
+    let count = counted(rejected.len() as u64, "entry", "entries");
     let more = advice.command(&["tidegate", "why", "NAME"]);
-    (entries(&refused, advice, now), format!("{count}, the most recent last. For one client: {more}\n"))
+    (entries(&rejected, advice, now), format!("{count}, the most recent last. For one client: {more}\n"))
 }
 
 /// All that is known under `name`. `known` is the gateway's response about clients.
 fn explain(
     name: &str,
     mut known: ClientDetails,
-    overdue: &Overdue,
+    overdue: &OverdueDevices,
     reach: &AdminClient,
-    advice: &Advice,
+    advice: &AdviceFormatter,
     now: u64,
 ) -> anyhow::Result<String> {
     let members = describe_members(name, &mut known, reach, now)?;
-    let of_clients = about_clients(name, &known, members, advice, now);
+    let of_clients = client_paragraphs(name, &known, members, advice, now);
 
     let mut paragraphs = backlogs::describe(name, reach, advice)?;
     paragraphs.extend(of_clients);
@@ -148,7 +148,7 @@ fn describe_members(
     reach: &AdminClient,
     now: u64,
 ) -> anyhow::Result<Vec<String>> {
-    let members = Group::of(name, known).map(|group| group.members).unwrap_or_default();
+    let members = ClientGroup::of(name, known).map(|group| group.members).unwrap_or_default();
     if members.len() > DESCRIBED_MAX {
         return Ok(Vec::new());
     }
@@ -160,23 +160,28 @@ fn describe_members(
             bail!("unexpected response from the gateway")
         };
         paragraphs.extend(client::describe(&id, &own, now));
-        for refused in own.refused {
-            let is_listed = known.refused.iter().any(|listed| is_same_entry(listed, &refused));
-            if refused.client == id && !is_listed {
-                known.refused.push(refused);
+        for rejected in own.refused {
+            let is_listed = known.refused.iter().any(|listed| is_same_entry(listed, &rejected));
+            if rejected.client == id && !is_listed {
+                known.refused.push(rejected);
             }
         }
     }
     Ok(paragraphs)
 }
 
-fn is_same_entry(one: &Refused, other: &Refused) -> bool {
+fn is_same_entry(one: &RejectionView, other: &RejectionView) -> bool {
     one.cause == other.cause && one.client == other.client && one.address == other.address
 }
 
 /// What the gateway's response about the client `name` says, without asking for more.
-pub(crate) fn about(name: &str, known: &ClientDetails, advice: &Advice, now: u64) -> String {
-    let paragraphs = about_clients(name, known, Vec::new(), advice, now);
+pub(crate) fn describe_client(
+    name: &str,
+    known: &ClientDetails,
+    advice: &AdviceFormatter,
+    now: u64,
+) -> String {
+    let paragraphs = client_paragraphs(name, known, Vec::new(), advice, now);
     if paragraphs.is_empty() {
         return wrapped(&format!("{} is no client with a session or a recent connection.", shown(name)), 0);
     }
@@ -185,50 +190,50 @@ pub(crate) fn about(name: &str, known: &ClientDetails, advice: &Advice, now: u64
 
 /// The paragraphs about the client, the user and the address `name`. `members` describes the clients of the
 /// user or address; without it they get a line each.
-fn about_clients(
+fn client_paragraphs(
     name: &str,
     known: &ClientDetails,
     members: Vec<String>,
-    advice: &Advice,
+    advice: &AdviceFormatter,
     now: u64,
 ) -> Vec<String> {
-    let group = Group::of(name, known);
+    let group = ClientGroup::of(name, known);
     let (open, resolved): (Vec<_>, Vec<_>) = known.refused.iter().partition(|one| one.ended.is_none());
 
-    let mut paragraphs = Vec::from_iter(group.as_ref().map(Group::summary));
-    paragraphs.extend(open.into_iter().map(|refused| entry(refused, advice, now)));
+    let mut paragraphs = Vec::from_iter(group.as_ref().map(ClientGroup::summary));
+    paragraphs.extend(open.into_iter().map(|rejected| entry(rejected, advice, now)));
     paragraphs.extend(client::describe(name, known, now));
     if members.is_empty() {
         paragraphs.extend(group.and_then(|group| group.list(advice, now)));
     }
     paragraphs.extend(members);
-    paragraphs.extend(resolved.into_iter().map(|refused| entry(refused, advice, now)));
+    paragraphs.extend(resolved.into_iter().map(|rejected| entry(rejected, advice, now)));
     paragraphs.extend(after_remedies(&known.refused, advice));
     paragraphs
 }
 
 /// A paragraph for each rejection.
-pub(crate) fn entries(refused: &[Refused], advice: &Advice, now: u64) -> String {
-    let entries = refused.iter().map(|refused| entry(refused, advice, now));
-    entries.chain(after_remedies(refused, advice)).collect::<Vec<_>>().join("\n")
+pub(crate) fn entries(rejected: &[RejectionView], advice: &AdviceFormatter, now: u64) -> String {
+    let entries = rejected.iter().map(|rejected| entry(rejected, advice, now));
+    entries.chain(after_remedies(rejected, advice)).collect::<Vec<_>>().join("\n")
 }
 
 /// One rejection, with its remedy or with what has resolved it.
-fn entry(refused: &Refused, advice: &Advice, now: u64) -> String {
-    let times = times(refused.count, refused.first, refused.last, now);
-    let is_denial = Cause::DENIALS.map(Cause::code).contains(&refused.cause.as_str());
+fn entry(rejected: &RejectionView, advice: &AdviceFormatter, now: u64) -> String {
+    let times = times(rejected.count, rejected.first, rejected.last, now);
+    let is_denial = RejectionCause::DENIALS.map(RejectionCause::code).contains(&rejected.cause.as_str());
     let ago = |at: u64| duration(now.saturating_sub(at));
-    let head = wrapped(&refused.text, 0) + &wrapped(&times, 2);
-    let outcome = match refused.ended {
+    let head = wrapped(&rejected.text, 0) + &wrapped(&times, 2);
+    let outcome = match rejected.ended {
         Some(at) if is_denial => format!("Resolved: the ACL was changed {} ago.", ago(at)),
         Some(at) => format!("Resolved: it logged in {} ago.", ago(at)),
-        None => return head + &advice.remedy(&refused.remedy(), 2),
+        None => return head + &advice.remedy(&rejected.remedy(), 2),
     };
     head + &wrapped(&outcome, 2)
 }
 
-fn after_remedies(refused: &[Refused], advice: &Advice) -> Option<String> {
-    let has_remedy = refused.iter().any(|refused| refused.ended.is_none());
+fn after_remedies(rejected: &[RejectionView], advice: &AdviceFormatter) -> Option<String> {
+    let has_remedy = rejected.iter().any(|rejected| rejected.ended.is_none());
     let sentence = advice.after_remedies()?;
     has_remedy.then(|| wrapped(&sentence, 0))
 }

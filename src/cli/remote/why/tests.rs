@@ -1,4 +1,4 @@
-use tidegate_admin::request::clients::{Client, ClientStates, SentTo, Subscription};
+use tidegate_admin::request::clients::{ClientStates, ClientSummary, PublishedTopic, Subscription};
 use tidegate_model::text::remedy::Remedy;
 
 use super::*;
@@ -7,9 +7,9 @@ fn flat(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-fn wrong_password(client: &str, user: &str) -> Refused {
-    Refused {
-        cause: Cause::WrongPassword.code().into(),
+fn wrong_password(client: &str, user: &str) -> RejectionView {
+    RejectionView {
+        cause: RejectionCause::WrongPassword.code().into(),
         client: client.into(),
         user: user.into(),
         text: format!("{client} is rejected: wrong password."),
@@ -17,23 +17,23 @@ fn wrong_password(client: &str, user: &str) -> Refused {
         count: 2,
         first: 1000,
         last: 61_000,
-        ..Refused::default()
+        ..RejectionView::default()
     }
 }
 
 #[test]
 fn an_offline_client_is_described_below_its_rejection() {
-    let client = Client {
+    let client = ClientSummary {
         client: "pump-3".into(),
         away_since: Some(1_000),
         waiting: 3404,
         waiting_bytes: 2048,
-        ..Client::default()
+        ..ClientSummary::default()
     };
     let known = ClientDetails {
         client: Some(client),
         subscriptions: vec![Subscription { filter: "a/\u{1b}#".into(), qos: 1, queue: None }],
-        topics: vec![SentTo { topic: "plant/pump".into(), count: 1420, last: 59_000, qos: 0 }],
+        topics: vec![PublishedTopic { topic: "plant/pump".into(), count: 1420, last: 59_000, qos: 0 }],
         refused: vec![wrong_password("pump-3", "pumps")],
         ..ClientDetails::default()
     };
@@ -48,7 +48,7 @@ pump-3 has been offline for 1 min. Its session is kept until it is deleted.
   subscribes   a/?# (QoS 1)
   ACL          none: it may use every topic
 ";
-    assert_eq!(about("pump-3", &known, &Advice::default(), 61_000), expected);
+    assert_eq!(describe_client("pump-3", &known, &AdviceFormatter::default(), 61_000), expected);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn each_client_of_a_user_is_counted_in_one_state() {
     let members = [("a", true), ("b", false), ("c", false)].into();
     let user_states = ClientStates::count(&members, refused.iter());
     let known = ClientDetails { user_states, refused: refused.into(), ..ClientDetails::default() };
-    let text = about("pumps", &known, &Advice::default(), 61_000);
+    let text = describe_client("pumps", &known, &AdviceFormatter::default(), 61_000);
     assert_eq!(opening(&text), "User name pumps has 4 clients: 2 rejected, 1 connected, 1 offline.\n");
 }
 

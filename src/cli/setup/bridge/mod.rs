@@ -8,10 +8,10 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::config::rules::local_filter;
-use tidegate_bridge::targets::sharding::{Destination, Route, destinations, shares};
-use tidegate_model::refusals::text::plain;
+use tidegate_bridge::targets::sharding::{TopicDestination, TopicRoute, destinations, shares};
+use tidegate_model::rejections::text::plain;
 use tidegate_model::topic;
-use tidegate_settings::{Loaded, SettingsError};
+use tidegate_settings::{LoadedConfig, SettingsError};
 
 use crate::remote::grant::{GrantArgs, grant};
 use crate::{SettingsArgs, say};
@@ -75,7 +75,7 @@ fn locate(topic: &str, settings: &SettingsArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// The deciding rules of the bridge at `index`, with their places, and the limits of the topic's queue.
-fn details(loaded: &Loaded, index: usize, route: &Route) -> String {
+fn details(loaded: &LoadedConfig, index: usize, route: &TopicRoute) -> String {
     let mut bridges = loaded.settings.bridges.chunk_by(|one, other| one.bridge() == other.bridge());
     let link = &bridges.nth(index).expect("each destination is that of a bridge")[0];
     let place = |rule: usize, key: &str| loaded.source(&format!("bridge[{index}].out[{rule}].{key}"));
@@ -91,7 +91,7 @@ fn details(loaded: &Loaded, index: usize, route: &Route) -> String {
     text + &format!("  queue     {}  {limits}\n", queue.name)
 }
 
-fn sentence(destination: &Destination) -> String {
+fn sentence(destination: &TopicDestination) -> String {
     let bridge = &destination.bridge;
     let Some(topic) = &destination.topic else {
         return format!("{bridge}: no `out` rule matches this topic\n");
@@ -169,11 +169,11 @@ mod tests {
     fn the_answer_is_a_sentence_for_each_bridge() {
         let destination = |topic: Option<&str>, brokers: &[&str]| {
             let brokers = brokers.iter().map(|name| (*name).to_owned()).collect();
-            sentence(&Destination {
+            sentence(&TopicDestination {
                 bridge: "dc".into(),
                 topic: topic.map(str::to_owned),
                 brokers,
-                ..Destination::default()
+                ..TopicDestination::default()
             })
         };
         assert_eq!(destination(None, &[]), "dc: no `out` rule matches this topic\n");

@@ -14,7 +14,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType, date_time_ymd,
 };
-use tidegate_bridge::io::diagnose::Certificate;
+use tidegate_bridge::io::diagnose::PresentedCertificate;
 use tidegate_files::certificates::{certificates, pem_text};
 use tidegate_files::system_clock::date;
 use tidegate_model::time::DATE_MIN;
@@ -53,7 +53,7 @@ impl Ca {
     pub(super) fn read(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(CA);
         needs_root(&path)?;
-        let found = Certificate::parse(&certificates("the CA", &path)?[0]);
+        let found = PresentedCertificate::parse(&certificates("the CA", &path)?[0]);
         let key = read_key(&folder.join(CA_KEY))?;
         match found.filter(|found| *found.subject == subject(&key)) {
             Some(found) => Ok(Self { pem: found.pem, key }),

@@ -30,13 +30,13 @@ use toml_edit::DocumentMut;
 
 use super::cert::pki;
 use super::service;
-use crate::import::command::Disk;
-use crate::import::{self, CONFIG_NAME, Target};
+use crate::import::command::DiskFiles;
+use crate::import::{self, CONFIG_NAME, ImportTarget};
 use crate::{EXIT_INCOMPLETE, say};
-use draft::{Draft, confirm_replacing, refuse_existing};
-use files::{Files, PASSWORDS, SECRET};
-use prompt::Prompt;
-use summary::{Start, Summary};
+use draft::{DraftFolder, confirm_replacing, reject_existing_files};
+use files::{InitFiles, PASSWORDS, SECRET};
+use prompt::Prompter;
+use summary::{InitSummary, StartMethod};
 use trial::TrialOutcome;
 
 /// Where the service looks for its configuration.
@@ -109,48 +109,49 @@ pub fn init(args: &InitArgs) -> anyhow::Result<ExitCode> {
     let folder = args.output.clone().unwrap_or_else(|| {
         if rustix::process::geteuid().is_root() { SYSTEM_FOLDER.into() } else { PathBuf::from(".") }
     });
-    let import = args.from_mosquitto.as_ref().map(|file| import::import(file, &Disk, Target::Init));
+    let import =
+        args.from_mosquitto.as_ref().map(|file| import::import(file, &DiskFiles, ImportTarget::Init));
     let import = import.transpose()?;
     let config = import.as_ref().map_or("", |import| &import.config);
     let known: DocumentMut = config.parse().context("the imported configuration")?;
     // Check for existing files before the questions, so that the user does not reply in vain.
     let imported = import.iter().flat_map(|import| &import.files).map(|file| &*file.name);
-    refuse_existing(&folder, imported.chain([CONFIG_NAME, PASSWORDS, SECRET]), args.force)?;
-    let prompt = Prompt { yes: args.yes };
+    reject_existing_files(&folder, imported.chain([CONFIG_NAME, PASSWORDS, SECRET]), args.force)?;
+    let prompt = Prompter { yes: args.yes };
     let start = start(args, &folder);
-    let mut answers = match args.unpacker {
+    let mut replies = match args.unpacker {
         true => unpacker::ask(args, &prompt, &folder, start)?,
         false => questions::ask(args, &prompt, &known)?,
     };
-    let files = Files::new(import.as_ref(), &answers, &folder)?;
-    refuse_existing(&folder, files.changed_in(&folder), args.force)?;
-    confirm_replacing(&folder, &files.with(&answers), &prompt)?;
-    let verdict = match args.no_test {
+    let files = InitFiles::new(import.as_ref(), &replies, &folder)?;
+    reject_existing_files(&folder, files.changed_in(&folder), args.force)?;
+    confirm_replacing(&folder, &files.with(&replies), &prompt)?;
+    let outcome = match args.no_test {
         true => TrialOutcome::Skipped,
-        false => trial::run(&folder, &files, &mut answers, &prompt)?,
+        false => trial::run(&folder, &files, &mut replies, &prompt)?,
     };
-    let files = files.with(&answers);
-    let loaded = Draft::new(&folder, &files)?.install(&files)?;
+    let files = files.with(&replies);
+    let loaded = DraftFolder::new(&folder, &files)?.install(&files)?;
     if let Some(import) = &import {
-        crate::output::note(&import.report.to_string());
+        crate::output::show_notice(&import.report.to_string());
     }
     for warning in &loaded.warnings {
         super::warn(warning);
     }
     let settings = &loaded.settings;
-    let summary = Summary { folder: &folder, files: &files, answers: &answers, settings, start };
-    say(&summary.text(&verdict))?;
+    let summary = InitSummary { folder: &folder, files: &files, replies: &replies, settings, start };
+    say(&summary.text(&outcome))?;
     let is_complete = import.is_none_or(|import| import.report.is_complete());
-    let has_failed = matches!(verdict, TrialOutcome::Failed { .. });
+    let has_failed = matches!(outcome, TrialOutcome::Failed { .. });
     Ok(if is_complete && !has_failed { ExitCode::SUCCESS } else { ExitCode::from(EXIT_INCOMPLETE) })
 }
 
-fn start(args: &InitArgs, folder: &Path) -> Start {
+fn start(args: &InitArgs, folder: &Path) -> StartMethod {
     let is_service =
-        folder == Path::new(SYSTEM_FOLDER) && service::Unit::installed(&service::root()).is_some();
+        folder == Path::new(SYSTEM_FOLDER) && service::SystemdUnit::installed(&service::root()).is_some();
     match (is_service, args.from_mosquitto.is_some()) {
-        (true, true) => Start::ServiceAfterMosquitto,
-        (true, false) => Start::Service,
-        (false, _) => Start::ByHand,
+        (true, true) => StartMethod::ServiceAfterMosquitto,
+        (true, false) => StartMethod::Service,
+        (false, _) => StartMethod::ByHand,
     }
 }

@@ -12,21 +12,21 @@ use crate::setup::passwd;
 use crate::text::{COLUMNS, wrapped};
 
 /// Longest reply in bytes.
-const ANSWER_BYTES_MAX: u64 = 4096;
+const REPLY_BYTES_MAX: u64 = 4096;
 /// Columns that a question leaves free for a short reply.
-const ANSWER_COLUMNS: usize = 5;
+const REPLY_COLUMNS: usize = 5;
 /// Times that a question is asked.
 const TRIES_MAX: usize = 5;
 /// How long a pipe that stays open is watched for a line too many.
 const SURPLUS_WAIT: Duration = Duration::from_millis(500);
 
 /// Asks on the terminal, or reads the replies of a script.
-pub struct Prompt {
+pub struct Prompter {
     /// Set by `--yes`: no question is asked, and each reply is its default.
     pub yes: bool,
 }
 
-impl Prompt {
+impl Prompter {
     /// Whether a person replies on a terminal. Only then may the questions depend on what happens.
     pub(crate) fn is_interactive(&self) -> bool {
         !self.yes && io::stdin().is_terminal()
@@ -35,9 +35,9 @@ impl Prompt {
     /// Asks a yes-or-no question. Call it only if [`Self::is_interactive`].
     pub(crate) fn confirm(&self, question: &str, default: bool) -> anyhow::Result<bool> {
         debug_assert!(!self.yes, "a confirmation is asked only in an interactive run, never with --yes");
-        let check = |answer: &str| yes_or_no(answer).map(drop).context("answer yes or no");
-        let answer = self.text(question, "a flag", None, if default { "yes" } else { "no" }, &check)?;
-        Ok(yes_or_no(&answer) == Some(true))
+        let check = |reply: &str| yes_or_no(reply).map(drop).context("answer yes or no");
+        let reply = self.text(question, "a flag", None, if default { "yes" } else { "no" }, &check)?;
+        Ok(yes_or_no(&reply) == Some(true))
     }
 
     /// Returns `given`, the value of `flag`, or else asks `question`. The reply is trimmed and must pass
@@ -65,11 +65,11 @@ impl Prompt {
         let is_asked = given.is_none() && !self.yes;
         let is_piped = is_asked && !io::stdin().is_terminal();
         for _ in 0..TRIES_MAX {
-            let answer = match given {
+            let reply = match given {
                 Some(given) => given.to_owned(),
                 None if self.yes => String::new(),
                 None => {
-                    let is_long = question.len() + default.len() + " []: ".len() + ANSWER_COLUMNS > COLUMNS;
+                    let is_long = question.len() + default.len() + " []: ".len() + REPLY_COLUMNS > COLUMNS;
                     match default {
                         "" => eprint!("{question}: "),
                         _ => eprint!("{question}{}[{default}]: ", if is_long { "\n   " } else { " " }),
@@ -77,14 +77,14 @@ impl Prompt {
                     line(&format!("{flag} answers this question"))?
                 }
             };
-            let is_own = given.is_some() || !answer.trim().is_empty();
-            let answer = if is_own { answer.trim() } else { default };
+            let is_own = given.is_some() || !reply.trim().is_empty();
+            let reply = if is_own { reply.trim() } else { default };
 
-            let wrong = match answer {
+            let wrong = match reply {
                 "" => "an answer is needed".to_owned(),
-                _ => match check(answer) {
-                    Ok(()) => return Ok(is_own.then(|| answer.to_owned())),
-                    Err(error) if is_piped && is_own => without_answer(&error, flag),
+                _ => match check(reply) {
+                    Ok(()) => return Ok(is_own.then(|| reply.to_owned())),
+                    Err(error) if is_piped && is_own => reason_without_reply(&error, flag),
                     Err(error) => error.to_string(),
                 },
             };
@@ -115,7 +115,7 @@ impl Prompt {
     }
 
     /// Whether a script has further replies on standard input.
-    pub fn has_piped_answers(&self) -> anyhow::Result<bool> {
+    pub fn has_piped_replies(&self) -> anyhow::Result<bool> {
         if self.yes || io::stdin().is_terminal() {
             return Ok(false);
         }
@@ -130,7 +130,7 @@ impl Prompt {
 
     /// Fails if a script has another line behind the bridge's `password`. That password was then meant for a
     /// device, and must not go to the central broker.
-    pub fn refuse_input_after(&self, password: &str) -> anyhow::Result<()> {
+    pub fn reject_input_after(&self, password: &str) -> anyhow::Result<()> {
         if io::stdin().is_terminal() {
             return Ok(());
         }
@@ -150,8 +150,8 @@ impl Prompt {
 }
 
 /// Parses "y", "yes", "n" or "no" in any case. `None` for any other reply.
-pub(crate) fn yes_or_no(answer: &str) -> Option<bool> {
-    match answer.to_ascii_lowercase().as_str() {
+pub(crate) fn yes_or_no(reply: &str) -> Option<bool> {
+    match reply.to_ascii_lowercase().as_str() {
         "y" | "yes" => Some(true),
         "n" | "no" => Some(false),
         _ => None,
@@ -159,13 +159,13 @@ pub(crate) fn yes_or_no(answer: &str) -> Option<bool> {
 }
 
 /// Whether the reply is "none", in any case.
-pub fn is_none(answer: &str) -> bool {
-    answer.eq_ignore_ascii_case("none")
+pub fn is_none(reply: &str) -> bool {
+    reply.eq_ignore_ascii_case("none")
 }
 
 /// Why a piped reply is rejected. A script whose lines have slipped gives a password to another question, so only
 /// a constant reason is shown: any other could quote a part of the reply.
-fn without_answer(error: &anyhow::Error, flag: &str) -> String {
+fn reason_without_reply(error: &anyhow::Error, flag: &str) -> String {
     match error.downcast_ref::<&'static str>() {
         Some(reason) => (*reason).to_owned(),
         None => format!(
@@ -189,6 +189,6 @@ fn line(remedy: &str) -> anyhow::Result<String> {
 /// Reads a line of standard input, without its line ending. `None` at the end of the input.
 fn next_line() -> io::Result<Option<String>> {
     let mut text = String::new();
-    let count = io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut text)?;
+    let count = io::stdin().lock().take(REPLY_BYTES_MAX).read_line(&mut text)?;
     Ok((count > 0).then(|| text.trim_end_matches(['\n', '\r']).to_owned()))
 }

@@ -9,16 +9,16 @@ use anyhow::{anyhow, bail};
 use tidegate_access::users::check_name;
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::budget::{BUDGET_BYTES, BudgetConfig};
-use tidegate_bridge::config::kind::Kind;
-use tidegate_bridge::io::diagnose::Certificate;
+use tidegate_bridge::config::kind::ProtocolKind;
+use tidegate_bridge::io::diagnose::PresentedCertificate;
 use tidegate_files::certificates::certificates;
 use tidegate_model::text::units::Volume;
 use tidegate_model::text::url::split_scheme;
-use tidegate_settings::{Environment, Overrides, load};
+use tidegate_settings::{Environment, FlagOverrides, load};
 use toml_edit::DocumentMut;
 
-use super::prompt::{Prompt, is_none, yes_or_no};
-use super::unpacker::Unpacker;
+use super::prompt::{Prompter, is_none, yes_or_no};
+use super::unpacker::UnpackerEndpoints;
 use super::{InitArgs, pki};
 use crate::import::CONFIG_NAME;
 use crate::setup::passwd;
@@ -27,26 +27,26 @@ use crate::setup::passwd;
 const WITH_TLS: [(&str, &str); 3] = [("mqtts", "mqtt"), ("wss", "ws"), ("stomps", "stomp")];
 
 #[derive(Debug, Default)]
-pub struct Answers {
+pub struct InitReplies {
     /// The gateway's name, or `%h` for the host name.
     pub name: String,
     /// `None`: an imported configuration has listeners.
-    pub devices: Option<Devices>,
+    pub devices: Option<DeviceSetup>,
     /// `None`: there is no central broker yet, or an imported configuration has a bridge.
-    pub bridge: Option<Bridge>,
+    pub bridge: Option<BridgeSetup>,
     /// `None`: the files are those of a gateway.
-    pub unpacker: Option<Unpacker>,
+    pub unpacker: Option<UnpackerEndpoints>,
 }
 
 /// Whose bridge the questions are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum BridgeOwner {
     Gateway,
     Unpacker,
 }
 
 #[derive(Debug, Default)]
-pub struct Devices {
+pub struct DeviceSetup {
     pub url: String,
     /// The names in the server certificate; `None`: no TLS.
     pub tls_names: Option<Vec<String>>,
@@ -59,7 +59,7 @@ pub struct Devices {
 }
 
 #[derive(Debug, Default)]
-pub struct Bridge {
+pub struct BridgeSetup {
     pub url: String,
     /// User name and password.
     pub login: Option<(String, String)>,
@@ -69,13 +69,13 @@ pub struct Bridge {
     pub budget: Option<BudgetConfig>,
 }
 
-impl Answers {
-    pub fn role(&self) -> Role {
-        if self.unpacker.is_some() { Role::Unpacker } else { Role::Gateway }
+impl InitReplies {
+    pub fn role(&self) -> BridgeOwner {
+        if self.unpacker.is_some() { BridgeOwner::Unpacker } else { BridgeOwner::Gateway }
     }
 }
 
-impl Devices {
+impl DeviceSetup {
     /// An empty password is replaced with a generated one.
     fn add_login(&mut self, user: &str, mut password: String) -> anyhow::Result<()> {
         if password.is_empty() {
@@ -88,10 +88,10 @@ impl Devices {
 }
 
 /// Asks for what the flags and the `known` configuration leave open.
-pub fn ask(args: &InitArgs, prompt: &Prompt, known: &DocumentMut) -> anyhow::Result<Answers> {
-    refuse_flags_against_import(args, known)?;
+pub fn ask(args: &InitArgs, prompt: &Prompter, known: &DocumentMut) -> anyhow::Result<InitReplies> {
+    reject_flags_against_import(args, known)?;
 
-    let mut answers = Answers::default();
+    let mut replies = InitReplies::default();
     let needs_bridge = known.get("bridge").is_none();
     if needs_bridge {
         // Validate `--upstream` before the questions, so that the user does not reply in vain.
@@ -109,29 +109,29 @@ pub fn ask(args: &InitArgs, prompt: &Prompt, known: &DocumentMut) -> anyhow::Res
             &check_gateway_name,
         )?;
         // Keep a typed name literally, so that it outlives a new host name: the central ACL may depend on it.
-        answers.name = given.unwrap_or_else(|| "%h".to_owned());
+        replies.name = given.unwrap_or_else(|| "%h".to_owned());
     }
     if known.get("listener").is_none() {
         let listener = listener(args, prompt)?;
-        answers.devices = Some(users(args, prompt, listener)?);
+        replies.devices = Some(users(args, prompt, listener)?);
     }
     if needs_bridge {
-        answers.bridge = bridge(args, prompt)?;
+        replies.bridge = bridge(args, prompt)?;
     }
-    refuse_unused_flags(args, &answers)?;
-    Ok(answers)
+    reject_unused_flags(args, &replies)?;
+    Ok(replies)
 }
 
 /// The URL of the central broker. A gateway may reply "none".
 pub(crate) fn central_broker(
-    prompt: &Prompt,
-    role: Role,
+    prompt: &Prompter,
+    role: BridgeOwner,
     given: Option<&str>,
     default: &str,
 ) -> anyhow::Result<String> {
     let check = |text: &str| match role {
-        Role::Gateway if is_none(text) => Ok(()),
-        Role::Unpacker if is_none(text) || Kind::of(text) != Kind::Mqtt => {
+        BridgeOwner::Gateway if is_none(text) => Ok(()),
+        BridgeOwner::Unpacker if is_none(text) || ProtocolKind::of(text) != ProtocolKind::Mqtt => {
             bail!("write the MQTT broker to which the gateways send their packs, as mqtts://HOST")
         }
         _ => {
@@ -140,29 +140,29 @@ pub(crate) fn central_broker(
         }
     };
     let question = match role {
-        Role::Gateway => "4. Central broker, as mqtts://HOST",
-        Role::Unpacker => "1. Central broker, as mqtts://HOST",
+        BridgeOwner::Gateway => "4. Central broker, as mqtts://HOST",
+        BridgeOwner::Unpacker => "1. Central broker, as mqtts://HOST",
     };
     prompt.text(question, "--upstream", given, default, &check)
 }
 
 /// User name and password at the central broker. They are the last replies of a script.
 pub fn login(
-    prompt: &Prompt,
-    role: Role,
+    prompt: &Prompter,
+    role: BridgeOwner,
     given: Option<&str>,
     default: &str,
 ) -> anyhow::Result<Option<(String, String)>> {
     let question = match role {
-        Role::Gateway => "5. User name there",
-        Role::Unpacker => "2. User name there",
+        BridgeOwner::Gateway => "5. User name there",
+        BridgeOwner::Unpacker => "2. User name there",
     };
     let user = prompt.text(question, "--upstream-user", given, default, &|_| Ok(()))?;
     if is_none(&user) {
         return Ok(None);
     }
     let password = prompt.password("   Password there", false)?;
-    prompt.refuse_input_after(&password)?;
+    prompt.reject_input_after(&password)?;
     if password.is_empty() {
         eprintln!("   no password: the user name is taken for a token");
     }
@@ -171,7 +171,7 @@ pub fn login(
 
 /// The certificates of a file, and nothing else that it holds, in PEM form.
 pub(crate) fn read_ca(file: &Path) -> anyhow::Result<String> {
-    let pem = |der: &[u8]| match Certificate::parse(der) {
+    let pem = |der: &[u8]| match PresentedCertificate::parse(der) {
         Some(certificate) => Ok(certificate.pem),
         None => Err(anyhow!("CA file {}: a certificate in it is damaged", file.display())),
     };
@@ -182,7 +182,7 @@ pub(crate) fn has_tls(url: &str) -> bool {
     Address::parse(url).is_ok_and(|address| address.tls)
 }
 
-fn listener(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Devices> {
+fn listener(args: &InitArgs, prompt: &Prompter) -> anyhow::Result<DeviceSetup> {
     let offers_tls = args.listen.is_none() && prompt.is_interactive();
     let wants_tls = args.tls_names.is_some()
         || (offers_tls && prompt.confirm("2. TLS for devices, with a CA that is made here?", false)?);
@@ -194,10 +194,10 @@ fn listener(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Devices> {
     };
     let url = prompt.text(question, "--listen", args.listen.as_deref(), default, &check)?;
     let tls_names = without_tls(&url).map(|_| tls_names(args, prompt)).transpose()?;
-    Ok(Devices { url, tls_names, ..Devices::default() })
+    Ok(DeviceSetup { url, tls_names, ..DeviceSetup::default() })
 }
 
-fn tls_names(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Vec<String>> {
+fn tls_names(args: &InitArgs, prompt: &Prompter) -> anyhow::Result<Vec<String>> {
     let default = default_tls_names(args).join(",");
     let given = args.tls_names.as_deref().or((!prompt.is_interactive()).then_some(&*default));
     let check = |text: &str| list(text).try_for_each(pki::check_name);
@@ -224,13 +224,13 @@ fn default_tls_names(args: &InitArgs) -> Vec<String> {
     names
 }
 
-fn users(args: &InitArgs, prompt: &Prompt, mut devices: Devices) -> anyhow::Result<Devices> {
+fn users(args: &InitArgs, prompt: &Prompter, mut devices: DeviceSetup) -> anyhow::Result<DeviceSetup> {
     let offers_acl = args.user.is_none() && prompt.is_interactive();
     if offers_acl || args.devices.is_some() {
         let question = "3. Names of the devices, for a user each and an ACL";
         let names = prompt.text(question, "--devices", args.devices.as_deref(), "none", &check_devices)?;
         if !is_none(&names) {
-            let are_piped = prompt.has_piped_answers()?;
+            let are_piped = prompt.has_piped_replies()?;
             for name in list(&names) {
                 let password = if are_piped { prompt.piped_device_password(name)? } else { String::new() };
                 devices.add_login(name, password)?;
@@ -246,8 +246,8 @@ fn users(args: &InitArgs, prompt: &Prompt, mut devices: Devices) -> anyhow::Resu
     Ok(devices)
 }
 
-fn bridge(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Option<Bridge>> {
-    let url = central_broker(prompt, Role::Gateway, args.upstream.as_deref(), "none")?;
+fn bridge(args: &InitArgs, prompt: &Prompter) -> anyhow::Result<Option<BridgeSetup>> {
+    let url = central_broker(prompt, BridgeOwner::Gateway, args.upstream.as_deref(), "none")?;
     if is_none(&url) {
         return Ok(None);
     }
@@ -257,12 +257,12 @@ fn bridge(args: &InitArgs, prompt: &Prompt) -> anyhow::Result<Option<Bridge>> {
     let is_given = args.metered || args.budget.is_some();
     let is_metered = is_given || (offers_packs && prompt.confirm(question, false)?);
     let budget = if is_metered { budget(args, prompt, offers_packs)? } else { None };
-    let login = login(prompt, Role::Gateway, args.upstream_user.as_deref(), "none")?;
-    Ok(Some(Bridge { url, login, ca, is_metered, budget }))
+    let login = login(prompt, BridgeOwner::Gateway, args.upstream_user.as_deref(), "none")?;
+    Ok(Some(BridgeSetup { url, login, ca, is_metered, budget }))
 }
 
 /// The data budget from `--budget` and `--renews`. With `may_ask`, a missing flag is asked for.
-fn budget(args: &InitArgs, prompt: &Prompt, may_ask: bool) -> anyhow::Result<Option<BudgetConfig>> {
+fn budget(args: &InitArgs, prompt: &Prompter, may_ask: bool) -> anyhow::Result<Option<BudgetConfig>> {
     let given = args.budget.as_deref().or((!may_ask).then_some("none"));
     let check = |text: &str| if is_none(text) { Ok(()) } else { budget_bytes(text).map(drop) };
     let amount = prompt.text("   MB a month that it may use", "--budget", given, "none", &check)?;
@@ -288,7 +288,7 @@ fn budget_bytes(text: &str) -> anyhow::Result<u64> {
 }
 
 /// Rejects the flags for a listener or a bridge if the `imported` configuration has its own, which stay.
-fn refuse_flags_against_import(args: &InitArgs, imported: &DocumentMut) -> anyhow::Result<()> {
+fn reject_flags_against_import(args: &InitArgs, imported: &DocumentMut) -> anyhow::Result<()> {
     let of_listener = [
         ("--listen", args.listen.is_some()),
         ("--tls-names", args.tls_names.is_some()),
@@ -319,8 +319,8 @@ fn refuse_flags_against_import(args: &InitArgs, imported: &DocumentMut) -> anyho
 }
 
 /// A flag that had no effect is a mistake, since its user relies on it.
-pub(super) fn refuse_unused_flags(args: &InitArgs, answers: &Answers) -> anyhow::Result<()> {
-    let bridge = answers.bridge.as_ref();
+pub(super) fn reject_unused_flags(args: &InitArgs, replies: &InitReplies) -> anyhow::Result<()> {
+    let bridge = replies.bridge.as_ref();
     let has_upstream_user = args.upstream_user.as_deref().is_some_and(|user| !is_none(user.trim()));
     let unused = [
         (args.metered && !bridge.is_some_and(|it| it.is_metered), "--metered needs an MQTT --upstream"),
@@ -361,13 +361,13 @@ fn without_tls(url: &str) -> Option<String> {
 
 /// Other bridges need the name of a queue or the subjects of a stream, for which there is no question.
 fn check_is_mqtt(url: &str) -> anyhow::Result<()> {
-    match Kind::of(url) {
-        Kind::Mqtt => Ok(()),
-        Kind::Stomp => bail!(
+    match ProtocolKind::of(url) {
+        ProtocolKind::Mqtt => Ok(()),
+        ProtocolKind::Stomp => bail!(
             "init writes only MQTT bridges: answer none, and then add the recipe \"A queue of RabbitMQ or \
              ActiveMQ\" of docs/central-brokers.md"
         ),
-        Kind::Nats => bail!(
+        ProtocolKind::Nats => bail!(
             "init writes only MQTT bridges: answer none, and then add the recipe \"A stream of NATS\" of \
              docs/central-brokers.md"
         ),
@@ -406,10 +406,10 @@ pub(super) fn check_gateway_name(text: &str) -> anyhow::Result<()> {
 
 /// Checks that the default settings load with these `--set` and `--listen` values.
 fn loads(set: &[&str], listen: Option<&str>) -> anyhow::Result<()> {
-    let overrides = Overrides {
+    let overrides = FlagOverrides {
         set: set.iter().map(|&one| one.to_owned()).collect(),
         listen: listen.into_iter().map(str::to_owned).collect(),
-        ..Overrides::default()
+        ..FlagOverrides::default()
     };
     let names = Environment { variables: Default::default(), ..Environment::of_this_process() };
     load(None, &names, &overrides).map(drop).map_err(|error| anyhow!(error.what))

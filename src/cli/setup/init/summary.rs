@@ -7,13 +7,13 @@ use std::path::Path;
 
 use tidegate_admin::client;
 use tidegate_bridge::advice::{MOSQUITTO_LINES, MOSQUITTO_MEMORY};
-use tidegate_bridge::config::kind::Kind;
-use tidegate_model::refusals::text::word;
+use tidegate_bridge::config::kind::ProtocolKind;
+use tidegate_model::rejections::text::word;
 use tidegate_model::text::units::duration;
 use tidegate_settings::{Listener, Settings, Transport};
 
 use super::files::alarm_filter;
-use super::questions::{Answers, Devices};
+use super::questions::{DeviceSetup, InitReplies};
 use super::trial::TrialOutcome;
 use super::{pki, unpacker};
 use crate::import::{CONFIG_NAME, OutFile};
@@ -29,33 +29,33 @@ const STOP_MOSQUITTO: &str = "  sudo systemctl disable --now mosquitto\n";
 
 /// How the gateway is to be started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub enum StartMethod {
     Service,
     ServiceAfterMosquitto,
     ByHand,
 }
 
-pub(crate) struct Summary<'a> {
+pub(crate) struct InitSummary<'a> {
     pub folder: &'a Path,
     pub files: &'a [OutFile],
-    pub answers: &'a Answers,
+    pub replies: &'a InitReplies,
     pub settings: &'a Settings,
-    pub start: Start,
+    pub start: StartMethod,
 }
 
-impl Summary<'_> {
+impl InitSummary<'_> {
     pub(crate) fn text(&self, verdict: &TrialOutcome) -> String {
         let names: Vec<&str> = self.files.iter().map(|file| &*file.name).collect();
         // Print the certificate's names first: they can take any number of lines, and the rest must fit a screen.
         let mut text = self.certified_names().unwrap_or_default();
         text += &format!("\nWritten to {}:\n{}", self.folder.display(), wrapped(&names.join(", "), 2));
-        if let Some(devices) = &self.answers.devices {
+        if let Some(devices) = &self.replies.devices {
             text += &self.for_devices(devices);
         }
-        if let Some(bridge) = self.answers.bridge.as_ref().filter(|bridge| bridge.is_metered) {
+        if let Some(bridge) = self.replies.bridge.as_ref().filter(|bridge| bridge.is_metered) {
             let within = duration(budget::within_millis(bridge.budget.as_ref()));
             let longer = if bridge.budget.is_some() { ", and longer if the budget is short" } else { "" };
-            let alarms = alarm_filter(self.answers);
+            let alarms = alarm_filter(self.replies);
             let waits =
                 format!("Messages wait up to {within} for a pack{longer}. Those on {alarms} leave at once.");
             text += &wrapped(&waits, 0);
@@ -67,25 +67,26 @@ impl Summary<'_> {
                 text += &self.needs_unpacker();
             }
         }
-        if self.answers.unpacker.is_some() {
-            let filter = unpacker::pack_filter(&self.answers.name);
+        if self.replies.unpacker.is_some() {
+            let filter = unpacker::pack_filter(&self.replies.name);
             text += &format!("It unpacks {filter}. To set up a site, run there: tidegate init --metered\n");
         }
         text += &format!("\nNext:\n{}{}", self.ports_in_use(), self.start());
-        let first = self.answers.devices.as_ref().zip(self.settings.listeners.first());
-        text +=
-            &first.and_then(|(devices, listener)| try_it(listener, devices, self.folder)).unwrap_or_default();
+        let first = self.replies.devices.as_ref().zip(self.settings.listeners.first());
+        text += &first
+            .and_then(|(devices, listener)| test_publish_command(listener, devices, self.folder))
+            .unwrap_or_default();
         text + &self.central_broker_needs() + "\n" + &self.verdict(verdict)
     }
 
     /// Says for which names the server certificate was made. `None`: there is no certificate.
     fn certified_names(&self) -> Option<String> {
-        let names = self.answers.devices.as_ref()?.tls_names.as_ref()?;
+        let names = self.replies.devices.as_ref()?.tls_names.as_ref()?;
         let names = pki::with_local_names(names).join(", ");
         Some(wrapped(&format!("The certificate is valid for {names}. --tls-names sets other names."), 0))
     }
 
-    fn for_devices(&self, devices: &Devices) -> String {
+    fn for_devices(&self, devices: &DeviceSetup) -> String {
         let mut text = String::new();
         if !devices.generated.is_empty() {
             // Print each generated password on a line of this fixed form, which scripts parse.
@@ -109,7 +110,7 @@ impl Summary<'_> {
         let mut text =
             "The readings wait on this gateway until an unpacker runs. In the datacenter:\n".to_owned();
         text += "  sudo tidegate init --unpacker";
-        if let Some((parent, _)) = self.answers.name.rsplit_once('/') {
+        if let Some((parent, _)) = self.replies.name.rsplit_once('/') {
             text += " --name ";
             word(&format!("{parent}/{}", unpacker::NAME), "NAME", &mut text);
         }
@@ -118,7 +119,7 @@ impl Summary<'_> {
 
     /// A gateway cannot notice what the central broker drops after its acknowledgement, so `init` says it.
     fn central_broker_needs(&self) -> String {
-        if !self.settings.bridges.iter().any(|link| link.kind == Kind::Mqtt) {
+        if !self.settings.bridges.iter().any(|link| link.kind == ProtocolKind::Mqtt) {
             return String::new();
         }
         let mut text =
@@ -134,7 +135,7 @@ impl Summary<'_> {
     /// A line for each port that another program has. The gateway would not start.
     fn ports_in_use(&self) -> String {
         let runs = || client::get(&self.settings.admin.socket, "/health").is_ok();
-        if self.start == Start::ServiceAfterMosquitto || runs() {
+        if self.start == StartMethod::ServiceAfterMosquitto || runs() {
             return String::new();
         }
         let is_in_use = |address: &SocketAddr| {
@@ -152,9 +153,9 @@ impl Summary<'_> {
     fn start(&self) -> String {
         let config = quoted(&self.folder.join(CONFIG_NAME));
         match self.start {
-            Start::Service => START_SERVICE.to_owned(),
-            Start::ServiceAfterMosquitto => STOP_MOSQUITTO.to_owned() + START_SERVICE,
-            Start::ByHand => {
+            StartMethod::Service => START_SERVICE.to_owned(),
+            StartMethod::ServiceAfterMosquitto => STOP_MOSQUITTO.to_owned() + START_SERVICE,
+            StartMethod::ByHand => {
                 format!("  tidegate run --config {config} &\n  tidegate status --config {config}\n")
             }
         }
@@ -162,10 +163,12 @@ impl Summary<'_> {
 
     fn verdict(&self, verdict: &TrialOutcome) -> String {
         let again = match self.start {
-            Start::ByHand => {
+            StartMethod::ByHand => {
                 format!("  tidegate bridge test --config {}\n", quoted(&self.folder.join(CONFIG_NAME)))
             }
-            Start::Service | Start::ServiceAfterMosquitto => "  sudo tidegate bridge test\n".to_owned(),
+            StartMethod::Service | StartMethod::ServiceAfterMosquitto => {
+                "  sudo tidegate bridge test\n".to_owned()
+            }
         };
         match verdict {
             TrialOutcome::Acknowledged => {
@@ -196,7 +199,7 @@ impl Summary<'_> {
 }
 
 /// A command that sends a message to this listener; `None`: `mosquitto_pub` does not reach it.
-fn try_it(listener: &Listener, devices: &Devices, folder: &Path) -> Option<String> {
+fn test_publish_command(listener: &Listener, devices: &DeviceSetup, folder: &Path) -> Option<String> {
     let is_reached = matches!(listener.transport, Transport::Tcp | Transport::Tls);
     if !is_reached || listener.url.starts_with("stomp") {
         return None;
@@ -237,11 +240,11 @@ mod tests {
         let set = vec!["access.password_file=p".to_owned()];
         let loaded =
             SettingsArgs { listen: vec![url.into()], set, ..SettingsArgs::default() }.load().unwrap();
-        let devices = Devices { logins: vec![(user.into(), "secret".into())], ..Devices::default() };
-        let answers = Answers { devices: Some(devices), ..Answers::default() };
+        let devices = DeviceSetup { logins: vec![(user.into(), "secret".into())], ..DeviceSetup::default() };
+        let replies = InitReplies { devices: Some(devices), ..InitReplies::default() };
         let folder = Path::new("/etc/tidegate");
         let settings = &loaded.settings;
-        Summary { folder, files: &[], answers: &answers, settings, start: Start::Service }
+        InitSummary { folder, files: &[], replies: &replies, settings, start: StartMethod::Service }
             .text(&TrialOutcome::Skipped)
     }
 

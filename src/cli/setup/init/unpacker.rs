@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use super::InitArgs;
-use super::prompt::Prompt;
-use super::questions::{self, Answers, Bridge, Role};
-use super::summary::Start;
+use super::prompt::Prompter;
+use super::questions::{self, BridgeOwner, BridgeSetup, InitReplies};
+use super::summary::StartMethod;
 
 /// The unpacker's default name, and so its default client ID.
 pub const NAME: &str = "unpacker";
@@ -24,23 +24,28 @@ const WEB_UI_PORTS: RangeInclusive<u16> = 9884..=9983;
 
 /// Where an unpacker listens.
 #[derive(Debug)]
-pub struct Unpacker {
+pub struct UnpackerEndpoints {
     pub socket: PathBuf,
     pub web_ui_port: u16,
 }
 
 /// Asks for the central broker and the login there.
-pub fn ask(args: &InitArgs, prompt: &Prompt, folder: &Path, start: Start) -> anyhow::Result<Answers> {
+pub fn ask(
+    args: &InitArgs,
+    prompt: &Prompter,
+    folder: &Path,
+    start: StartMethod,
+) -> anyhow::Result<InitReplies> {
     let given_name = args.name.as_deref().or(Some(NAME));
     let name = prompt.text("Name", "--name", given_name, NAME, &questions::check_gateway_name)?;
-    let url = questions::central_broker(prompt, Role::Unpacker, args.upstream.as_deref(), "")?;
+    let url = questions::central_broker(prompt, BridgeOwner::Unpacker, args.upstream.as_deref(), "")?;
     let ca = args.upstream_ca.as_deref().map(questions::read_ca).transpose()?;
-    let login = questions::login(prompt, Role::Unpacker, args.upstream_user.as_deref(), "none")?;
-    let bridge = Bridge { url, login, ca, ..Bridge::default() };
-    let unpacker = Unpacker { socket: socket(folder, start)?, web_ui_port: free_port()? };
-    let answers = Answers { name, devices: None, bridge: Some(bridge), unpacker: Some(unpacker) };
-    questions::refuse_unused_flags(args, &answers)?;
-    Ok(answers)
+    let login = questions::login(prompt, BridgeOwner::Unpacker, args.upstream_user.as_deref(), "none")?;
+    let bridge = BridgeSetup { url, login, ca, ..BridgeSetup::default() };
+    let unpacker = UnpackerEndpoints { socket: socket(folder, start)?, web_ui_port: free_port()? };
+    let replies = InitReplies { name, devices: None, bridge: Some(bridge), unpacker: Some(unpacker) };
+    questions::reject_unused_flags(args, &replies)?;
+    Ok(replies)
 }
 
 /// Matches the packs of all gateways whose names have as many levels as `name`.
@@ -50,10 +55,10 @@ pub fn pack_filter(name: &str) -> String {
 
 /// The path of the listener's socket. It depends on `start`, because the service may not write to its
 /// configuration folder, and another user may not write below `/run`.
-fn socket(folder: &Path, start: Start) -> anyhow::Result<PathBuf> {
+fn socket(folder: &Path, start: StartMethod) -> anyhow::Result<PathBuf> {
     let in_folder = std::path::absolute(folder.join("mqtt.sock")).context("the working directory is gone")?;
     let is_short_enough = SocketAddr::from_pathname(&in_folder).is_ok();
-    Ok(if start == Start::ByHand && is_short_enough { in_folder } else { SERVICE_SOCKET.into() })
+    Ok(if start == StartMethod::ByHand && is_short_enough { in_folder } else { SERVICE_SOCKET.into() })
 }
 
 fn free_port() -> anyhow::Result<u16> {

@@ -11,7 +11,7 @@ use tidegate_settings::ACCESS_FILE_BYTES_MAX;
 use super::check_password;
 
 #[derive(Debug, Default)]
-pub struct Batch {
+pub struct BatchLogins {
     /// Users and their passwords.
     pub logins: Vec<(String, String)>,
     /// The numbers of the lines whose password had blanks around it.
@@ -20,9 +20,9 @@ pub struct Batch {
 
 /// Validates all lines before anything is changed. Skips blank lines and comments. Drops blanks around user
 /// names and, without `keep_blanks`, around passwords.
-pub fn batch(input: impl Read, keep_blanks: bool) -> anyhow::Result<Batch> {
+pub fn batch(input: impl Read, keep_blanks: bool) -> anyhow::Result<BatchLogins> {
     let text = text::read_from(input, ACCESS_FILE_BYTES_MAX).context("standard input")?;
-    let mut batch = Batch::default();
+    let mut batch = BatchLogins::default();
     let mut seen: HashMap<&str, usize> = HashMap::new();
     let is_entry = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
     for (number, line) in (1..).zip(text.lines()) {
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn blanks_around_names_and_passwords_are_dropped_unless_they_are_wanted() {
         let text = "# devices\r\n ann : one \r\n \t\r\nbob:t w o\r\ncarl:three\u{a0}\t\r\n".as_bytes();
-        let joined = |batch: &Batch| -> Vec<String> {
+        let joined = |batch: &BatchLogins| -> Vec<String> {
             batch.logins.iter().map(|(user, password)| format!("{user}:{password}")).collect()
         };
         let trimmed = batch(text, false).unwrap();

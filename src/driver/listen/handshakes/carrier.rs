@@ -5,12 +5,12 @@ use std::sync::Arc;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use tidegate_files::tls_version::TlsVersion;
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::fault::Fault;
-use super::hello::{Hello, one_record_per_message};
-use crate::transport::stream::Stream;
+use super::fault::HandshakeError;
+use super::hello::{ClientHelloFields, one_record_per_message};
+use crate::transport::stream::ClientSocket;
 use crate::transport::tls_machine::{TlsEvent, TlsMachine};
 
 /// The bytes that are read at a time. More would only wait here until the protocol begins.
@@ -22,8 +22,8 @@ const INPUT_BYTES_MAX: usize = 64 << 10;
 const FIRST_BYTES: usize = 16;
 
 /// A connection before its protocol begins.
-pub(crate) struct Carrier {
-    stream: Stream,
+pub(crate) struct HandshakeStream {
+    stream: ClientSocket,
     tls: Option<Box<TlsMachine>>,
     /// The received bytes, decrypted, that were not consumed yet.
     received: Vec<u8>,
@@ -33,8 +33,8 @@ pub(crate) struct Carrier {
     input_bytes: usize,
 }
 
-impl Carrier {
-    pub(crate) const fn plain(stream: Stream) -> Self {
+impl HandshakeStream {
+    pub(crate) const fn plain(stream: ClientSocket) -> Self {
         Self { stream, tls: None, received: Vec::new(), first: Vec::new(), input_bytes: 0 }
     }
 
@@ -43,10 +43,10 @@ impl Carrier {
     /// # Errors
     /// If the handshake fails.
     pub(crate) async fn secure(
-        stream: Stream,
+        stream: ClientSocket,
         config: Arc<ServerConfig>,
         version_min: TlsVersion,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, HandshakeError> {
         let mut carrier = Self::plain(stream);
         match carrier.shake_hands(config).await {
             Ok(()) => Ok(carrier),
@@ -56,14 +56,14 @@ impl Carrier {
 
     /// Runs the TLS handshake. The ClientHello is parsed here first, since rustls does not expose all of its
     /// fields.
-    async fn shake_hands(&mut self, config: Arc<ServerConfig>) -> Result<(), Fault> {
+    async fn shake_hands(&mut self, config: Arc<ServerConfig>) -> Result<(), HandshakeError> {
         let hello = loop {
-            match Hello::read(&self.received) {
+            match ClientHelloFields::read(&self.received) {
                 Some(hello) => break hello,
                 None => self.read_more().await?,
             }
         };
-        let tls = self.tls.insert(Box::new(TlsMachine::new(config).map_err(Fault::Tls)?));
+        let tls = self.tls.insert(Box::new(TlsMachine::new(config).map_err(HandshakeError::Tls)?));
         if let Some(bytes) = hello.record_bytes_max {
             tls.limit_records(bytes);
         }
@@ -101,13 +101,13 @@ impl Carrier {
     ///
     /// # Errors
     /// If the peer has disconnected, violated TLS or sent too much.
-    pub(crate) async fn read_more(&mut self) -> Result<(), Fault> {
+    pub(crate) async fn read_more(&mut self) -> Result<(), HandshakeError> {
         let mut wire = [0; READ_BYTES];
         let read = self.stream.read(&mut wire).await?;
         self.input_bytes += read;
         if self.input_bytes > INPUT_BYTES_MAX {
             let what = format!("a handshake of more than {INPUT_BYTES_MAX} bytes");
-            return Err(Fault::Diagnosed(Cause::Protocol, what));
+            return Err(HandshakeError::Diagnosed(RejectionCause::Protocol, what));
         }
         let wire = &mut wire[..read];
         let missing = FIRST_BYTES.saturating_sub(self.first.len()).min(read);
@@ -116,26 +116,26 @@ impl Carrier {
     }
 
     /// Handles the bytes of one read. An empty `wire` is the end of the stream.
-    async fn receive(&mut self, wire: &mut [u8]) -> Result<(), Fault> {
+    async fn receive(&mut self, wire: &mut [u8]) -> Result<(), HandshakeError> {
         let read = wire.len();
         let Some(tls) = &mut self.tls else {
             self.received.extend_from_slice(wire);
-            return if read == 0 { Err(Fault::left()) } else { Ok(()) };
+            return if read == 0 { Err(HandshakeError::left()) } else { Ok(()) };
         };
         let mut out = Vec::new();
-        let had_answered = tls.has_answered();
+        let had_responded = tls.has_responded();
         let result = tls.receive(wire, &mut self.received, &mut out);
-        if !had_answered {
+        if !had_responded {
             out = one_record_per_message(&out);
         }
         let written = self.stream.write_all(&out).await;
         match result {
-            Err(error) => Err(Fault::Tls(error)),
-            Ok(_) if written.is_err() => Err(Fault::left()),
+            Err(error) => Err(HandshakeError::Tls(error)),
+            Ok(_) if written.is_err() => Err(HandshakeError::left()),
             // Accept the data of a read even if a close_notify follows it: the next read reports the end of the
             // stream.
             Ok(TlsEvent::Open | TlsEvent::Closed) if read > 0 => Ok(()),
-            Ok(_) => Err(Fault::left()),
+            Ok(_) => Err(HandshakeError::left()),
         }
     }
 
@@ -143,7 +143,7 @@ impl Carrier {
     ///
     /// # Errors
     /// When the socket is broken.
-    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), Fault> {
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), HandshakeError> {
         let Some(tls) = &mut self.tls else { return Ok(self.stream.write_all(bytes).await?) };
         let mut out = Vec::new();
         tls.send(bytes, &mut out);
@@ -155,8 +155,8 @@ impl Carrier {
     ///
     /// # Errors
     /// When the socket is broken.
-    pub(crate) async fn refuse(&mut self, answer: &[u8]) -> Result<(), Fault> {
-        self.write(answer).await?;
+    pub(crate) async fn reject(&mut self, response: &[u8]) -> Result<(), HandshakeError> {
+        self.write(response).await?;
         let mut out = Vec::new();
         if let Some(tls) = &mut self.tls {
             tls.close(&mut out);
@@ -169,7 +169,7 @@ impl Carrier {
     }
 
     /// Returns the socket, the TLS state, and the bytes of the protocol that have already arrived.
-    pub(crate) fn into_parts(self) -> (Stream, Option<Box<TlsMachine>>, Vec<u8>) {
+    pub(crate) fn into_parts(self) -> (ClientSocket, Option<Box<TlsMachine>>, Vec<u8>) {
         (self.stream, self.tls, self.received)
     }
 }

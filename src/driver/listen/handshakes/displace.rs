@@ -12,13 +12,13 @@ const HANDSHAKE_TIME: Duration = Duration::from_secs(20);
 /// The most new connections that are spared, since every client is silent for a moment.
 const SPARED_MAX: usize = 16;
 /// The spared ones never get more than all places divided by this number.
-const SPARED_PART: usize = 16;
+const SPARED_DIVISOR: usize = 16;
 /// The candidates among which the address with the most is sought. More would slow down accepting.
 const COMPARED_MAX: usize = 128;
 
 /// How a handshake is doing, in the order in which handshakes give way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Standing {
+pub(super) enum HandshakeProgress {
     /// The peer has sent nothing in [`FIRST_BYTE_TIME`].
     Silent,
     /// The peer has not finished in [`HANDSHAKE_TIME`].
@@ -28,7 +28,7 @@ pub(super) enum Standing {
     Active,
 }
 
-impl Standing {
+impl HandshakeProgress {
     pub(super) fn of(has_sent: bool, age: Duration) -> Self {
         match has_sent {
             false if age >= FIRST_BYTE_TIME => Self::Silent,
@@ -42,14 +42,14 @@ impl Standing {
 /// The index of the handshake to end. Among those of the worst standing, the address with the most loses its
 /// oldest. The older half of the active ones is safe: otherwise a crowd of devices would end each handshake
 /// just before it is done.
-pub(super) fn choose(oldest_first: &[(Standing, Option<IpAddr>)]) -> Option<usize> {
+pub(super) fn choose(oldest_first: &[(HandshakeProgress, Option<IpAddr>)]) -> Option<usize> {
     let with = |standing| oldest_first.iter().enumerate().filter(move |(_, (its, _))| *its == standing);
     let mut worst = oldest_first.iter().map(|(standing, _)| *standing).min()?;
-    let spared = SPARED_MAX.min(oldest_first.len() / SPARED_PART);
-    if worst == Standing::New && with(worst).count() <= spared {
-        worst = Standing::Active;
+    let spared = SPARED_MAX.min(oldest_first.len() / SPARED_DIVISOR);
+    if worst == HandshakeProgress::New && with(worst).count() <= spared {
+        worst = HandshakeProgress::Active;
     }
-    let safe = if worst == Standing::Active { with(worst).count() / 2 } else { 0 };
+    let safe = if worst == HandshakeProgress::Active { with(worst).count() / 2 } else { 0 };
     choose_displaced(with(worst).skip(safe).take(COMPARED_MAX).map(|(at, (_, address))| (at, *address)))
 }
 
@@ -60,7 +60,7 @@ mod tests {
     /// Each handshake has whether its peer has sent anything, its age in seconds, and its host.
     fn chosen(handshakes: [(bool, u64, u8); 3]) -> Option<usize> {
         choose(&handshakes.map(|(has_sent, age, host)| {
-            (Standing::of(has_sent, Duration::from_secs(age)), Some([10, 0, 0, host].into()))
+            (HandshakeProgress::of(has_sent, Duration::from_secs(age)), Some([10, 0, 0, host].into()))
         }))
     }
 
@@ -73,10 +73,10 @@ mod tests {
 
     #[test]
     fn in_a_crowd_neither_the_oldest_nor_the_newest_gives_way() {
-        let mut crowd = vec![(Standing::Active, None); 100];
-        crowd.push((Standing::New, None));
+        let mut crowd = vec![(HandshakeProgress::Active, None); 100];
+        crowd.push((HandshakeProgress::New, None));
         assert_eq!(choose(&crowd), Some(50));
-        crowd.extend([(Standing::New, None); 10]);
+        crowd.extend([(HandshakeProgress::New, None); 10]);
         assert_eq!(choose(&crowd), Some(100));
     }
 }

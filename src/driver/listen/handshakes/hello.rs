@@ -15,14 +15,14 @@ const RECORD_SIZE_LIMIT: u16 = 28;
 
 /// What a client offers in its ClientHello.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hello {
+pub(crate) struct ClientHelloFields {
     /// The offered cipher suites.
     pub suites: Vec<u16>,
     /// The longest record content that the client accepts, in bytes, if it has named a limit below 16 KiB.
     pub record_bytes_max: Option<usize>,
 }
 
-impl Hello {
+impl ClientHelloFields {
     /// Reads the first bytes of a connection. `None`: the first record is incomplete. Anything that is no
     /// ClientHello offers nothing.
     pub(crate) fn read(wire: &[u8]) -> Option<Self> {
@@ -121,8 +121,8 @@ mod tests {
             (&[0, 28, 0, 2, 0x40, 1], None),
             (&[0, 1, 0, 1, 5], None),
         ] {
-            let hello = Hello::read(&record(extensions));
-            assert_eq!(hello, Some(Hello { suites: vec![0xc02f], record_bytes_max: expected }));
+            let hello = ClientHelloFields::read(&record(extensions));
+            assert_eq!(hello, Some(ClientHelloFields { suites: vec![0xc02f], record_bytes_max: expected }));
         }
     }
 
@@ -144,11 +144,11 @@ mod tests {
     fn only_an_incomplete_handshake_record_is_waited_for() {
         let whole = record(&[0, 1, 0, 1, 1]);
         for at in 0..whole.len() {
-            assert_eq!(Hello::read(&whole[..at]), None);
+            assert_eq!(ClientHelloFields::read(&whole[..at]), None);
             let mut damaged = whole.clone();
             damaged[at] = 0xff;
-            assert!(Hello::read(&damaged).is_some() || at == 4, "byte {at}");
+            assert!(ClientHelloFields::read(&damaged).is_some() || at == 4, "byte {at}");
         }
-        assert_eq!(Hello::read(b"G"), Some(Hello::default()));
+        assert_eq!(ClientHelloFields::read(b"G"), Some(ClientHelloFields::default()));
     }
 }

@@ -22,9 +22,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 use tidegate_model::{BrokerConfig, Protocol};
-use tidegate_net::origin::{Origin, PeerAddress};
+use tidegate_net::origin::{ConnectionOrigin, PeerAddress};
 use tidegate_settings::Listener;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{mpsc, watch};
@@ -32,13 +32,13 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tracing::{debug, error};
 
-use super::{Bound, Listening};
-use crate::reactor::admission::{Gate, count};
-use crate::transport::Layers;
-use crate::transport::stream::{Detached, Stream};
+use super::{Acceptor, BoundSocket};
+use crate::reactor::admission::{ConnectionGate, count};
+use crate::transport::TransportLayers;
+use crate::transport::stream::{ClientSocket, DetachedSocket};
 use crate::transport::tls::ListenerCertificates;
-use displace::Standing;
-use fault::Fault;
+use displace::HandshakeProgress;
+use fault::HandshakeError;
 
 /// Connections that wait for the broker's thread; more wait in their handshakes.
 pub(crate) const ADMITTED_MAX: usize = 64;
@@ -49,34 +49,34 @@ pub struct HandshakeListener {
     /// Index in the configuration.
     pub index: u16,
     pub listener: Listener,
-    pub bound: Bound,
+    pub bound: BoundSocket,
     /// The listener's certificates; `None` if it has no TLS.
     pub certificates: Option<Arc<ListenerCertificates>>,
 }
 
 /// A connection that is ready for its protocol.
 #[derive(Debug)]
-pub struct Admitted {
-    pub socket: Detached,
+pub struct AdmittedConnection {
+    pub socket: DetachedSocket,
     /// The connection's TLS and WebSocket state; `None` if it has neither.
-    pub layers: Option<Box<Layers>>,
+    pub layers: Option<Box<TransportLayers>>,
     /// The bytes, already decrypted, that arrived together with the handshake.
     pub early: Vec<u8>,
     pub protocol: Protocol,
-    pub origin: Origin,
+    pub origin: ConnectionOrigin,
 }
 
 /// What the handshake thread sends to the broker thread.
 #[derive(Debug)]
-pub enum Arrival {
-    Admitted(Admitted),
-    Rejected(Rejection),
+pub enum HandshakeOutcome {
+    Admitted(AdmittedConnection),
+    Rejected(ConnectionRejection),
 }
 
 /// A connection that was rejected before it reached the hub.
 #[derive(Debug)]
-pub struct Rejection {
-    pub cause: Cause,
+pub struct ConnectionRejection {
+    pub cause: RejectionCause,
     /// The `{detail}` of the cause's message.
     pub detail: String,
     /// The peer's address.
@@ -85,8 +85,8 @@ pub struct Rejection {
 
 /// What all handshakes share.
 struct Handshakes {
-    gate: Arc<Gate>,
-    arrivals: mpsc::Sender<Arrival>,
+    gate: Arc<ConnectionGate>,
+    arrivals: mpsc::Sender<HandshakeOutcome>,
     timeout: Duration,
     handshakes_max: usize,
     frame_bytes_max: u64,
@@ -111,8 +111,8 @@ struct InFlight {
 pub fn start(
     listeners: Vec<HandshakeListener>,
     limits: &BrokerConfig,
-    gate: Arc<Gate>,
-    arrivals: mpsc::Sender<Arrival>,
+    gate: Arc<ConnectionGate>,
+    arrivals: mpsc::Sender<HandshakeOutcome>,
     mut stop: watch::Receiver<bool>,
 ) -> io::Result<()> {
     let limits = limits.clone();
@@ -144,7 +144,7 @@ pub fn start(
 async fn accept(shared: Rc<Handshakes>, listener: HandshakeListener) {
     let HandshakeListener { index, listener, bound, certificates } = listener;
     let handshaker = Rc::new(handshake::Handshaker { index, listener, certificates });
-    let mut listening = match Listening::new(bound, shared.accept_rate_max, Arc::clone(&shared.gate)) {
+    let mut listening = match Acceptor::new(bound, shared.accept_rate_max, Arc::clone(&shared.gate)) {
         Ok(listening) => listening,
         Err(error) => return error!(%error, url = handshaker.listener.url, "the listener cannot run"),
     };
@@ -166,8 +166,9 @@ async fn accept(shared: Rc<Handshakes>, listener: HandshakeListener) {
 impl Handshakes {
     /// Sends a rejection to the broker thread, which records it. While that thread is behind, only the
     /// counters show the rejection.
-    fn reject(&self, cause: Cause, detail: String, from: PeerAddress) {
-        let _ = self.arrivals.try_send(Arrival::Rejected(Rejection { cause, detail, from }));
+    fn reject(&self, cause: RejectionCause, detail: String, from: PeerAddress) {
+        let _ =
+            self.arrivals.try_send(HandshakeOutcome::Rejected(ConnectionRejection { cause, detail, from }));
     }
 
     fn is_full(&self) -> bool {
@@ -183,13 +184,13 @@ impl Handshakes {
         }
         let mut in_flight = self.in_flight.borrow_mut();
         let now = Instant::now();
-        let judge = |it: &InFlight| (Standing::of(it.has_sent.get(), now - it.since), it.from.ip());
+        let judge = |it: &InFlight| (HandshakeProgress::of(it.has_sent.get(), now - it.since), it.from.ip());
         let displaced = displace::choose(&in_flight.iter().map(judge).collect::<Vec<_>>());
         if let Some(InFlight { task, from, .. }) = displaced.and_then(|at| in_flight.remove(at)) {
-            count(&self.gate.refusals.handshake_displaced);
+            count(&self.gate.rejections.handshake_displaced);
             task.abort();
             let time = "the time until a new connection needed its place (limits.handshakes_max)";
-            self.reject(Cause::NoLogin, time.to_owned(), from);
+            self.reject(RejectionCause::NoLogin, time.to_owned(), from);
         }
     }
 }
@@ -197,30 +198,30 @@ impl Handshakes {
 async fn handshake(
     shared: Rc<Handshakes>,
     handshaker: Rc<handshake::Handshaker>,
-    stream: Stream,
+    stream: ClientSocket,
     mut from: PeerAddress,
     has_sent: Rc<Cell<bool>>,
 ) {
-    let refusals = &shared.gate.refusals;
+    let rejections = &shared.gate.rejections;
     let url = &handshaker.listener.url;
     let outcome =
         timeout(shared.timeout, handshaker.admit(stream, &mut from, &has_sent, shared.frame_bytes_max)).await;
     match outcome {
         // Hand the connection to the broker thread. The send fails only when the process is stopping.
-        Ok(Ok(admitted)) => drop(shared.arrivals.send(Arrival::Admitted(admitted)).await),
+        Ok(Ok(admitted)) => drop(shared.arrivals.send(HandshakeOutcome::Admitted(admitted)).await),
         Ok(Err(fault)) => {
-            count(&refusals.handshake_failed);
+            count(&rejections.handshake_failed);
             match fault {
-                Fault::Diagnosed(cause, detail) => shared.reject(cause, detail, from),
-                Fault::Tls(error) => shared.reject(Cause::Tls, error.to_string(), from),
-                Fault::Disconnected(reason) => debug!(%from, url, reason, "handshake failed"),
+                HandshakeError::Diagnosed(cause, detail) => shared.reject(cause, detail, from),
+                HandshakeError::Tls(error) => shared.reject(RejectionCause::Tls, error.to_string(), from),
+                HandshakeError::Disconnected(reason) => debug!(%from, url, reason, "handshake failed"),
             }
         }
         Err(_) => {
-            count(&refusals.handshake_late);
+            count(&rejections.handshake_late);
             let seconds = shared.timeout.as_secs();
             let time = format!("{seconds} s (limits.login_timeout), not even the TLS or WebSocket handshake");
-            shared.reject(Cause::NoLogin, time, from);
+            shared.reject(RejectionCause::NoLogin, time, from);
         }
     }
 }

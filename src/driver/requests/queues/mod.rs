@@ -8,22 +8,22 @@ use std::sync::Arc;
 
 use tidegate_admin::report::overview::{ConfigLines, PreparedView, QUEUES_SHOWN_MAX};
 use tidegate_admin::request::queues::{
-    Imported, Peeked, QueueAction, QueueLine, QueueRequest, QueueResponse, TransactionLine,
+    ImportedMessage, PeekedMessage, QueueAction, QueueLine, QueueRequest, QueueResponse, TransactionLine,
 };
-use tidegate_admin::request::{Reply, RequestError};
+use tidegate_admin::request::{ReplySender, RequestError};
 use tidegate_bridge::status::LinkStatus;
 use tidegate_broker::Broker;
 use tidegate_broker::operate::OperateError;
-use tidegate_model::api::{Note, TransactOutcome};
-use tidegate_model::link::LINK_PREFIX;
-use tidegate_model::link::queue_names::BridgeQueues;
-use tidegate_model::message::Source;
-use tidegate_model::refusals::text::plain;
+use tidegate_model::api::{SavedStateKind, TransactOutcome};
+use tidegate_model::bridge::BRIDGE_PREFIX;
+use tidegate_model::bridge::queue_names::BridgeQueueSelector;
+use tidegate_model::message::GatewayOrigin;
+use tidegate_model::rejections::text::plain;
 use tidegate_model::time::DATE_MIN;
 use tidegate_model::{Calendar, Message, MessageHead, Now, Properties, Qos, SharedSort, Wall, natural_order};
 use tokio::task::spawn_local;
 
-use crate::links::tasks::Links;
+use crate::links::tasks::LinkRegistry;
 use crate::reactor::Reactor;
 
 /// Characters of a payload that a peek shows.
@@ -41,7 +41,12 @@ struct FullTarget {
 }
 
 /// Handles one request. A query gets its response at once and writes nothing. A change gets it when it is durable.
-pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply: Reply<QueueResponse>) {
+pub fn handle(
+    reactor: &Rc<Reactor>,
+    links: &LinkRegistry,
+    request: QueueRequest,
+    reply: ReplySender<QueueResponse>,
+) {
     let now = reactor.now();
     let is_change = request.is_change();
     // Make all bridges retry what they had stopped sending, since an operator moves dead letters back after
@@ -80,7 +85,8 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
             )));
         }
         QueueRequest::Delete(name) => {
-            let deleted = broker.delete_link_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
+            let deleted =
+                broker.delete_bridge_queue(&name, now).unwrap_or_else(|| broker.delete_queue(&name));
             progress(broker, deleted.map(|messages| (messages, 0)))
         }
         QueueRequest::Import(name, messages) => {
@@ -106,7 +112,7 @@ pub fn handle(reactor: &Rc<Reactor>, links: &Links, request: QueueRequest, reply
 async fn reply_when_durable(
     reactor: Rc<Reactor>,
     result: Result<QueueResponse, RequestError>,
-    reply: Reply<QueueResponse>,
+    reply: ReplySender<QueueResponse>,
 ) {
     let is_durable = reactor.confirm().await;
     let _ = reply.send(if is_durable { result } else { Err(RequestError::NotDurable) });
@@ -116,11 +122,11 @@ fn progress(
     broker: &Broker,
     result: Result<(u64, u64), OperateError>,
 ) -> Result<QueueResponse, RequestError> {
-    result.map(|(done, left)| QueueResponse::Progress(done, left)).map_err(|error| refusal(broker, error))
+    result.map(|(done, left)| QueueResponse::Progress(done, left)).map_err(|error| rejection(broker, error))
 }
 
 /// The error for the operator. That of a full target names the limit and its place in the configuration.
-fn refusal(broker: &Broker, error: OperateError) -> RequestError {
+fn rejection(broker: &Broker, error: OperateError) -> RequestError {
     let limits = broker.limits();
     if let OperateError::TargetFull { kind, queue } = &error
         && let Some(limit) = ConfigLines::new(limits, None).queue_limit(*kind, queue)
@@ -142,7 +148,7 @@ fn decided(outcome: TransactOutcome, xid: String) -> Result<QueueResponse, Reque
 
 /// Makes the named link retry its central broker now. The name of a bridge selects all its links.
 fn retry(links: &[Arc<LinkStatus>], name: &str) -> Result<QueueResponse, RequestError> {
-    let name = BridgeQueues::parse(name).map_or(name, |bridge| bridge.link);
+    let name = BridgeQueueSelector::parse(name).map_or(name, |bridge| bridge.link);
     let is_named = |link: &&Arc<LinkStatus>| {
         let link = link.snapshot().name;
         link.strip_prefix(name).is_some_and(|broker| broker.is_empty() || broker.starts_with('/'))
@@ -167,8 +173,12 @@ fn grant(
 ) -> Result<QueueResponse, RequestError> {
     let own: Vec<_> = links.iter().filter(|link| link.snapshot().bridge() == name).collect();
     let Some(first) = own.first() else { return Err(RequestError::NoBridge(name)) };
-    let (usage, note) = first.account().grant(bytes, now.wall).ok_or(RequestError::NoBudget(name))?;
-    broker.renew_link_note(Note::Usage, &format!("{LINK_PREFIX}{}", first.snapshot().name), &[note.into()]);
+    let (usage, saved_usage) = first.account().grant(bytes, now.wall).ok_or(RequestError::NoBudget(name))?;
+    broker.update_saved_state(
+        SavedStateKind::Usage,
+        &format!("{BRIDGE_PREFIX}{}", first.snapshot().name),
+        &[saved_usage.into()],
+    );
     for link in own {
         link.ask_retry();
     }
@@ -204,12 +214,12 @@ fn transactions(broker: &Broker) -> Vec<TransactionLine> {
     lines.collect()
 }
 
-fn imported(message: &Imported, calendar: &Calendar, now: Now) -> Message {
+fn imported(message: &ImportedMessage, calendar: &Calendar, now: Now) -> Message {
     let user = message.properties.iter().map(|(name, value)| (name.as_str().into(), value.as_str().into()));
     let date = message.published.filter(|_| !message.time_unknown).map(Wall);
     // Keep the original date in the message's source: the timeline cannot express an unknown time, or a date when
     // the gateway was off.
-    let source = Source { time: date.filter(|date| *date >= DATE_MIN), ..Source::default() };
+    let source = GatewayOrigin { time: date.filter(|date| *date >= DATE_MIN), ..GatewayOrigin::default() };
     let has_own_time = date.is_some() || message.time_unknown;
     let source = has_own_time.then(|| Box::new(source));
 
@@ -223,18 +233,18 @@ fn imported(message: &Imported, calendar: &Calendar, now: Now) -> Message {
     Message::new(&message.topic, &message.payload, head)
 }
 
-fn peeked(message: &Message, calendar: &Calendar, now: Wall) -> Peeked {
+fn peeked(message: &Message, calendar: &Calendar, now: Wall) -> PeekedMessage {
     let received = message.received(calendar, now);
     let properties = message.properties().map_or(&[][..], |properties| &properties.user);
     let text = std::str::from_utf8(message.payload()).ok();
-    Peeked {
+    PeekedMessage {
         topic: message.topic().to_owned(),
         published: received.unwrap_or_else(|| calendar.date(message.published())).0,
         time_unknown: received.is_none(),
         properties: properties.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         payload_bytes: message.payload().len() as u64,
         text: text.map(|text| text.chars().take(TEXT_CHARS_MAX).collect()),
-        ..Peeked::default()
+        ..PeekedMessage::default()
     }
 }
 

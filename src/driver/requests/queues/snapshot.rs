@@ -15,7 +15,7 @@ static RUN: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()));
 
 /// The time and the ends of the queues at the beginning of a count.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Snapshot {
+pub(super) struct CountSnapshot {
     /// The instant from which relative times count back.
     pub(super) begun: Wall,
     /// The broker's epoch, which a reload or a step of the clock ends.
@@ -23,7 +23,7 @@ pub(super) struct Snapshot {
     pub(super) ends: Arc<[QueueEnd]>,
 }
 
-/// Why a text is no [`Snapshot`] of this process.
+/// Why a text is no [`CountSnapshot`] of this process.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SnapshotError {
     #[error("the snapshot is invalid: pass it as the count has returned it")]
@@ -33,7 +33,7 @@ pub(super) enum SnapshotError {
 }
 
 /// `RUN-BEGUN-EPOCH`, and `-SERIAL.SPILLS.TAIL.BYTES` for each queue.
-impl fmt::Display for Snapshot {
+impl fmt::Display for CountSnapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}-{}", *RUN, self.begun.0, self.epoch)?;
         for QueueEnd { serial, spills, tail, bytes } in &*self.ends {
@@ -43,7 +43,7 @@ impl fmt::Display for Snapshot {
     }
 }
 
-impl FromStr for Snapshot {
+impl FromStr for CountSnapshot {
     type Err = SnapshotError;
 
     fn from_str(text: &str) -> Result<Self, SnapshotError> {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tidegate_admin::report::overview::LastOutage;
 use tidegate_model::Mono;
-use tidegate_model::refusals::text::grouped;
-use tidegate_model::status::{BridgeStatus, LinkSnapshot, Status, Terms};
+use tidegate_model::rejections::text::grouped;
+use tidegate_model::status::{BridgeStatus, LedgerCounts, LinkSnapshot, Status};
 use tidegate_model::text::{counted, messages, span};
 use tracing::info;
 
@@ -21,10 +21,10 @@ const PAUSE: Duration = Duration::from_secs(600);
 
 /// What has been logged so far, by link name.
 #[derive(Debug, Default)]
-pub(super) struct OutageLog(BTreeMap<String, Told>);
+pub(super) struct OutageLog(BTreeMap<String, LoggedOutages>);
 
 #[derive(Debug, Default)]
-struct Told {
+struct LoggedOutages {
     /// The number of outages whose end has been logged, singly or as a count.
     outages: u64,
     /// When the connection has its whole burst again.
@@ -52,12 +52,13 @@ impl OutageLog {
             let Some(bridge) = status.bridges.iter().find(|bridge| bridge.name == link.bridge()) else {
                 continue;
             };
-            let told = self.0.entry(link.name.clone()).or_insert_with(|| Told::at_start(link, bridge));
+            let logged =
+                self.0.entry(link.name.clone()).or_insert_with(|| LoggedOutages::at_start(link, bridge));
             let Some(since) = link.connected_since else { continue };
 
             let connected_ms = status.now().saturating_sub(since);
-            let ended = last_outage(link).and_then(|outage| told.outage_ended(link, outage, now));
-            let drained = told.backlog_left(link, &bridge.ledger, connected_ms);
+            let ended = last_outage(link).and_then(|outage| logged.outage_ended(link, outage, now));
+            let drained = logged.backlog_left(link, &bridge.ledger, connected_ms);
             for line in ended.into_iter().chain(drained) {
                 info!(bridge = link.name.as_str(), "bridge {} {line}", link.name);
             }
@@ -65,7 +66,7 @@ impl OutageLog {
     }
 }
 
-impl Told {
+impl LoggedOutages {
     /// A backlog from before the start is followed like that of an outage.
     fn at_start(link: &LinkSnapshot, bridge: &BridgeStatus) -> Self {
         Self { awaits_drain: bridge.had_backlog_at_start() || link.backlog() > 0, ..Self::default() }
@@ -77,7 +78,7 @@ impl Told {
         if outage.number <= self.outages || !has_earned_line {
             return None;
         }
-        let untold = outage.number - self.outages - 1;
+        let unlogged = outage.number - self.outages - 1;
         self.outages = outage.number;
         self.rested_at = self.rested_at.max(now) + PAUSE;
         self.awaits_drain = true;
@@ -89,16 +90,21 @@ impl Told {
         if link.acked_since_login > 0 {
             line += &format!(", {} forwarded since", grouped(link.acked_since_login));
         }
-        if untold > 0 {
+        if unlogged > 0 {
             line +=
-                &format!(" ({} not logged)", counted(untold, "earlier outage was", "earlier outages were"));
+                &format!(" ({} not logged)", counted(unlogged, "earlier outage was", "earlier outages were"));
         }
         Some(line)
     }
 
     /// The line that the backlog has left, if it is due. New messages may keep the queue from ever being empty,
     /// so it is enough that all are younger than the connection.
-    fn backlog_left(&mut self, link: &LinkSnapshot, ledger: &Terms, connected_ms: u64) -> Option<String> {
+    fn backlog_left(
+        &mut self,
+        link: &LinkSnapshot,
+        ledger: &LedgerCounts,
+        connected_ms: u64,
+    ) -> Option<String> {
         let has_left = link.backlog() == 0 || link.queue_oldest_ms.is_some_and(|age| age < connected_ms);
         if !has_left {
             return None;
@@ -126,7 +132,7 @@ impl Unforwarded {
     const FATES: [&'static str; 5] =
         ["dropped", "expired", "moved to dead letters", "purged", "moved to other queues"];
 
-    fn of(ledger: &Terms) -> Self {
+    fn of(ledger: &LedgerCounts) -> Self {
         Self([
             ledger.dropped.values().sum(),
             ledger.expired,
@@ -164,23 +170,23 @@ mod tests {
 
     #[test]
     fn a_day_of_flapping_makes_few_lines_that_count_each_outage() {
-        let mut told = Told::default();
+        let mut logged = LoggedOutages::default();
         let mut lines = Vec::new();
         for number in 1..=8640 {
             let now = Mono(0) + Duration::from_secs(10 * number);
-            lines.extend(told.outage_ended(&link(0, None, 0), outage(number), now));
+            lines.extend(logged.outage_ended(&link(0, None, 0), outage(number), now));
         }
         assert_eq!(lines.len(), 148);
         assert!(lines[147].ends_with("(59 earlier outages were not logged)"), "{}", lines[147]);
 
         let much_later = Mono(0) + Duration::from_secs(90_000);
-        assert!(told.outage_ended(&link(0, None, 0), outage(8640), much_later).is_some(), "the last one");
+        assert!(logged.outage_ended(&link(0, None, 0), outage(8640), much_later).is_some(), "the last one");
     }
 
     #[test]
     fn a_backlog_has_left_when_all_queued_messages_are_younger_than_the_connection() {
-        let mut told = Told { awaits_drain: true, ..Told::default() };
-        let mut line = |link: LinkSnapshot| told.backlog_left(&link, &Terms::default(), 2000);
+        let mut logged = LoggedOutages { awaits_drain: true, ..LoggedOutages::default() };
+        let mut line = |link: LinkSnapshot| logged.backlog_left(&link, &LedgerCounts::default(), 2000);
         assert_eq!(line(link(50, Some(9000), 20)), None);
         assert_eq!(line(link(40, None, 30)), None, "the age is not known");
         let forwarded = "has forwarded its backlog: 70 messages on this connection";
@@ -190,11 +196,12 @@ mod tests {
 
     #[test]
     fn a_backlog_that_has_expired_is_not_called_forwarded() {
-        let mut told = Told::default();
-        let before = Terms { purged: 9, ..Terms::default() };
-        assert_eq!(told.backlog_left(&link(0, None, 0), &before, 2000), None);
-        told.outage_ended(&link(0, None, 0), outage(1), Mono(0));
-        let line = told.backlog_left(&link(0, None, 1), &Terms { expired: 5, ..before }, 2000).unwrap();
+        let mut logged = LoggedOutages::default();
+        let before = LedgerCounts { purged: 9, ..LedgerCounts::default() };
+        assert_eq!(logged.backlog_left(&link(0, None, 0), &before, 2000), None);
+        logged.outage_ended(&link(0, None, 0), outage(1), Mono(0));
+        let line =
+            logged.backlog_left(&link(0, None, 1), &LedgerCounts { expired: 5, ..before }, 2000).unwrap();
         assert_eq!(line, "has no backlog any more: 1 message forwarded on this connection; 5 expired in all");
     }
 }

@@ -4,18 +4,18 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueKind, QueueView, QueuedView};
-use tidegate_admin::request::paging::{Window, page};
+use tidegate_admin::request::paging::{PageWindow, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
 use tidegate_broker::Broker;
-use tidegate_model::link::queue_names::BridgeQueues;
+use tidegate_model::bridge::queue_names::BridgeQueueSelector;
 use tidegate_model::status::{QueueFigures, QueueStatus, QueueTotals, dropped_when_full};
 use tidegate_model::{SharedSort, Wall, natural_order};
 use tidegate_net::hub::Hub;
 
-use crate::requests::holdings::holders;
+use crate::requests::consumers::holders;
 
 /// The most consumers that the view of a queue names.
-const HOLDERS_LISTED_MAX: usize = 50;
+const CONSUMERS_LISTED_MAX: usize = 50;
 
 /// The queues that a status lists, and the sums over all queues.
 pub(super) struct ListedQueues<'a> {
@@ -32,7 +32,7 @@ pub(super) fn largest(broker: &Broker, most: usize) -> ListedQueues<'_> {
         total.messages += queue.messages;
         total.bytes += queue.bytes;
         total.in_memory_bytes += queue.in_memory_bytes as u64;
-        total.inflight += u64::from(queue.inflight);
+        total.inflight += u64::from(queue.in_flight);
         if queue.spilled {
             total.spilled += 1;
         }
@@ -91,7 +91,7 @@ pub(super) fn select(hub: &Hub, which: &QueueSelection, wall: Wall) -> Option<Se
     let view = |queue: &QueueFigures<'_>| QueueView::new(queue, |_| false, broker.calendar(), wall);
     match which {
         QueueSelection::Named(name) => {
-            let bridge = BridgeQueues::parse(name);
+            let bridge = BridgeQueueSelector::parse(name);
             let wanted = QueueKind::parse(name);
             let found = broker.queues().filter(|queue| {
                 (queue.kind, queue.label()) == wanted || bridge.is_some_and(|of| of.contains(queue.name))
@@ -103,8 +103,8 @@ pub(super) fn select(hub: &Hub, which: &QueueSelection, wall: Wall) -> Option<Se
             let with_holders = |queue: &QueueFigures<'_>| {
                 // List consumers only for a queue that is requested by name, since finding them visits every session.
                 let mut holders = if query.name.is_some() { holders(hub, queue) } else { Vec::new() };
-                let holders_omitted = holders.len().saturating_sub(HOLDERS_LISTED_MAX) as u64;
-                holders.truncate(HOLDERS_LISTED_MAX);
+                let holders_omitted = holders.len().saturating_sub(CONSUMERS_LISTED_MAX) as u64;
+                holders.truncate(CONSUMERS_LISTED_MAX);
                 QueueView { holders, holders_omitted, ..view(queue) }
             };
             list(broker, || broker.backlogs(), with_holders, query)
@@ -154,7 +154,7 @@ fn list<'a, All: Iterator<Item = QueueFigures<'a>>>(
         })
         .filter(|queue| query.empty.is_none_or(|wanted| wanted == (queue.messages == 0)))
         .map(|queue| (rank(&queue), names.of(queue.kind, queue.name)));
-    let window = Window { offset: query.offset, limit: query.limit.unwrap_or(0), reverse: query.reverse };
+    let window = PageWindow { offset: query.offset, limit: query.limit.unwrap_or(0), reverse: query.reverse };
     let page = page(keys, cursor, window);
 
     let places: BTreeMap<&str, usize> = page.names.into_iter().zip(0..).collect();

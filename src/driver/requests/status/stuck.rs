@@ -21,7 +21,7 @@ const LINES_MAX: usize = 50;
 
 /// The full windows at the last check, and the recent lines.
 #[derive(Debug, Default)]
-pub(super) struct StuckLog {
+pub(super) struct StuckSubscriberLog {
     windows: BTreeMap<ConnId, Unchanged>,
     /// The clients that were named within the last [`PAUSE`], the earliest first.
     named: VecDeque<(Mono, Box<str>)>,
@@ -35,7 +35,7 @@ struct Unchanged {
     is_logged: bool,
 }
 
-impl StuckLog {
+impl StuckSubscriberLog {
     /// Writes the lines that are due.
     pub(super) fn write(&mut self, hub: &Hub, now: Mono) {
         if now < self.check_at {
@@ -90,7 +90,7 @@ mod tests {
 
     /// The minutes of three hours in which a client is named whose window has this checksum at each minute.
     fn named_at(checksum: impl Fn(u64) -> u64) -> Vec<u64> {
-        let mut log = StuckLog::default();
+        let mut log = StuckSubscriberLog::default();
         let is_named = |minute: &u64| {
             let window =
                 FullWindow { conn: ConnId(1), client_id: "a", in_flight: 9, checksum: checksum(*minute) };
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn subscribers_beyond_the_lines_of_an_hour_are_logged_in_the_next() {
         let names: Vec<String> = (0..LINES_MAX + 3).map(|number| number.to_string()).collect();
-        let mut log = StuckLog::default();
+        let mut log = StuckSubscriberLog::default();
         let lines = [0, 1, 2, 61, 62].map(|minute| {
             let windows = names.iter().zip(0..);
             let windows = windows.map(|(client_id, conn)| FullWindow {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tidegate_admin::report::overview::local_drops;
-use tidegate_broker::Undelivered;
+use tidegate_broker::UndeliveredCounts;
 use tidegate_model::status::{Status, UndeliveredCause};
 use tidegate_model::text::messages;
 use tidegate_model::{DropCause, Mono};
@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_secs(3600);
 
 /// Which losses are to be logged.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Due {
+pub(super) enum LossesDue {
     /// Those whose pause is over at this time.
     At(Mono),
     /// All, since there is no later occasion.
@@ -45,33 +45,33 @@ struct BridgeLosses {
 #[derive(Debug, Default)]
 struct Logged {
     total: u64,
-    untold: u64,
+    unlogged: u64,
     silent_until: Mono,
 }
 
 impl UndeliveredLog {
     /// Writes the lines that are due. The status needs only its traffic and its bridges.
-    pub(super) fn write(&mut self, status: &Status, undelivered: &Undelivered, due: Due) {
+    pub(super) fn write(&mut self, status: &Status, undelivered: &UndeliveredCounts, due: LossesDue) {
         self.write_local(status, undelivered, due);
 
         for bridge in &status.bridges {
             let losses = self.bridges.entry(bridge.name.clone()).or_default();
-            losses.expired.note(bridge.ledger.expired);
-            losses.no_subscribers.note(bridge.ledger.no_subscribers);
+            losses.expired.record(bridge.ledger.expired);
+            losses.no_subscribers.record(bridge.ledger.no_subscribers);
             for (cause, logged) in DropCause::ALL.into_iter().zip(&mut losses.dropped) {
-                logged.note(bridge.ledger.dropped_for(&[cause]));
+                logged.record(bridge.ledger.dropped_for(&[cause]));
             }
         }
         let exists = |name: &str| status.bridges.iter().any(|bridge| bridge.name == name);
         for (name, losses) in &mut self.bridges {
-            losses.write(name, if exists(name) { due } else { Due::All });
+            losses.write(name, if exists(name) { due } else { LossesDue::All });
         }
         self.bridges.retain(|name, _| exists(name));
     }
 
-    fn write_local(&mut self, status: &Status, undelivered: &Undelivered, due: Due) {
+    fn write_local(&mut self, status: &Status, undelivered: &UndeliveredCounts, due: LossesDue) {
         for (cause, logged) in UndeliveredCause::ALL.into_iter().zip(&mut self.undelivered) {
-            logged.note(undelivered.count(cause));
+            logged.record(undelivered.count(cause));
             if let Some(count) = logged.take(due) {
                 warn!(
                     cause = cause.code(),
@@ -84,7 +84,7 @@ impl UndeliveredLog {
             }
         }
 
-        self.dropped_locally.note(local_drops(status));
+        self.dropped_locally.record(local_drops(status));
         if let Some(count) = self.dropped_locally.take(due) {
             warn!(
                 cause = DropCause::QueueFull.code(),
@@ -95,7 +95,7 @@ impl UndeliveredLog {
         }
 
         let (dead_letters, queue) = undelivered.dead_letters();
-        self.dead_letters.note(dead_letters);
+        self.dead_letters.record(dead_letters);
         if let Some(count) = self.dead_letters.take(due) {
             warn!(
                 cause = "dead_letter",
@@ -109,7 +109,7 @@ impl UndeliveredLog {
 }
 
 impl BridgeLosses {
-    fn write(&mut self, bridge: &str, due: Due) {
+    fn write(&mut self, bridge: &str, due: LossesDue) {
         if let Some(count) = self.expired.take(due) {
             warn!(
                 bridge,
@@ -146,20 +146,20 @@ impl BridgeLosses {
 
 impl Logged {
     /// Takes the counter's present value. It falls if a bridge was removed and added again.
-    fn note(&mut self, total: u64) {
-        self.untold += total.saturating_sub(self.total);
+    fn record(&mut self, total: u64) {
+        self.unlogged += total.saturating_sub(self.total);
         self.total = total;
     }
 
     /// The messages since the last line, if a line is due.
-    fn take(&mut self, due: Due) -> Option<u64> {
+    fn take(&mut self, due: LossesDue) -> Option<u64> {
         match due {
-            _ if self.untold == 0 => return None,
-            Due::At(now) if now < self.silent_until => return None,
-            Due::At(now) => self.silent_until = now + PAUSE,
-            Due::All => {}
+            _ if self.unlogged == 0 => return None,
+            LossesDue::At(now) if now < self.silent_until => return None,
+            LossesDue::At(now) => self.silent_until = now + PAUSE,
+            LossesDue::All => {}
         }
-        Some(std::mem::take(&mut self.untold))
+        Some(std::mem::take(&mut self.unlogged))
     }
 }
 
@@ -171,10 +171,10 @@ mod tests {
     fn losses_within_the_hour_after_a_line_are_told_when_it_is_over_or_at_a_stop() {
         let mut logged = Logged::default();
         let lines = [(0, 0), (3, 1), (5, 60), (7, 61), (9, 62)].map(|(total, minute)| {
-            logged.note(total);
-            logged.take(Due::At(Mono(0) + Duration::from_secs(60 * minute)))
+            logged.record(total);
+            logged.take(LossesDue::At(Mono(0) + Duration::from_secs(60 * minute)))
         });
         assert_eq!(lines, [None, Some(3), None, Some(4), None]);
-        assert_eq!([logged.take(Due::All), logged.take(Due::All)], [Some(2), None]);
+        assert_eq!([logged.take(LossesDue::All), logged.take(LossesDue::All)], [Some(2), None]);
     }
 }

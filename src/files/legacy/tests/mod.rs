@@ -160,7 +160,8 @@ fn a_common_name_is_read_in_each_string_type() {
         assert_verdict("a server", as_server(&case("", &server, &[&ca]), true), None);
 
         let name = "localhost".try_into().unwrap();
-        let pinned = crate::listed::Listed::find(std::slice::from_ref(&server.der), &server.der).unwrap();
+        let pinned =
+            crate::listed::ListedCertificate::find(std::slice::from_ref(&server.der), &server.der).unwrap();
         assert_eq!(pinned.verify_server(&name, UnixTime::now()), Ok(()));
 
         let device = request("pümp").written_as(string_type).by(&ca);

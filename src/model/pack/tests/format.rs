@@ -15,8 +15,8 @@ use crate::time::Wall;
 
 const HEAD: &str = "{\"pack\":1,\"queue\":\"dc\"}\n";
 
-fn head() -> Head {
-    Head { queue: "dc".into(), via: Some("gateway-17".into()), ..Head::default() }
+fn head() -> PackHead {
+    PackHead { queue: "dc".into(), via: Some("gateway-17".into()), ..PackHead::default() }
 }
 
 fn gzip(text: impl AsRef<[u8]>) -> Vec<u8> {
@@ -48,7 +48,7 @@ fn properties() -> impl Strategy<Value = Option<Box<Properties>>> {
     })
 }
 
-fn entry() -> impl Strategy<Value = Entry> {
+fn entry() -> impl Strategy<Value = UnpackedMessage> {
     let number = || prop_oneof![0..6u64, any::<u64>(), Just(u64::MAX)];
     let id =
         (prop_oneof![Just(1), any::<u64>()], number()).prop_map(|(run, number)| MessageId { run, number });
@@ -58,12 +58,12 @@ fn entry() -> impl Strategy<Value = Entry> {
         |(topic, payload, (qos, retain, expiry_secs), properties, time, id)| {
             let qos = Qos::from_bits(qos).unwrap();
             let time = time.map(Wall);
-            Entry { topic, payload, qos, retain, expiry_secs, properties, time, id }
+            UnpackedMessage { topic, payload, qos, retain, expiry_secs, properties, time, id }
         },
     )
 }
 
-fn writer_of(entries: &[Entry]) -> Writer {
+fn writer_of(entries: &[UnpackedMessage]) -> Writer {
     let mut writer = Writer::new(&head());
     for entry in entries {
         writer.push(&entry.as_item()).unwrap();
@@ -72,7 +72,7 @@ fn writer_of(entries: &[Entry]) -> Writer {
 }
 
 /// Sends `entry` in pieces. Returns what they add up to, and the bytes that they took.
-fn through_pieces(entry: &Entry, bytes_max: usize) -> (Entry, usize) {
+fn through_pieces(entry: &UnpackedMessage, bytes_max: usize) -> (UnpackedMessage, usize) {
     let crc32 = checksum(&entry.payload);
     let size = entry.payload.len();
     let mut payload = Vec::new();
@@ -87,7 +87,7 @@ fn through_pieces(entry: &Entry, bytes_max: usize) -> (Entry, usize) {
         payload.extend_from_slice(&part.payload);
         assert_eq!((piece.end, part.id, &part.topic), (payload.len(), entry.id, &entry.topic));
         if piece.end == size {
-            return (Entry { payload, ..part }, spent);
+            return (UnpackedMessage { payload, ..part }, spent);
         }
         assert_eq!(part.properties, None);
     }
@@ -111,7 +111,7 @@ proptest! {
 
     #[test]
     fn pieces_add_up_to_their_message(entry in entry(), more in 1..1500usize, bytes_max in 600..900usize) {
-        let entry = Entry { payload: [entry.payload, noise(more)].concat(), ..entry };
+        let entry = UnpackedMessage { payload: [entry.payload, noise(more)].concat(), ..entry };
         prop_assert_eq!(through_pieces(&entry, bytes_max).0, entry);
     }
 
@@ -137,26 +137,26 @@ proptest! {
 
 #[test]
 fn pieces_of_random_bytes_cost_less_than_a_tenth_more() {
-    let item = Item { topic: "sites/17/camera", payload: b"-", ..Item::default() };
+    let item = MessageToPack { topic: "sites/17/camera", payload: b"-", ..MessageToPack::default() };
     let mut writer = Writer::new(&head());
     writer.push(&item).unwrap();
     let small = read(&writer.finish(1000).unwrap().bytes).unwrap().entries.remove(0);
-    let (_, spent) = through_pieces(&Entry { payload: noise(100_000), ..small.clone() }, 4096);
+    let (_, spent) = through_pieces(&UnpackedMessage { payload: noise(100_000), ..small.clone() }, 4096);
     assert!(spent < 110_000, "{spent}");
     // Each of these bytes takes six as text.
-    let zeros = Entry { payload: vec![0; 300_000], ..small };
+    let zeros = UnpackedMessage { payload: vec![0; 300_000], ..small };
     assert_eq!(through_pieces(&zeros, usize::MAX).0, zeros);
 }
 
 #[test]
 fn the_writer_stops_at_the_limits_of_the_reader() {
-    let small = Item { topic: "a/b", ..Item::default() };
+    let small = MessageToPack { topic: "a/b", ..MessageToPack::default() };
     let mut writer =
-        Writer::new(&Head { queue: "ü".repeat(200), via: Some("a\0b".into()), ..Head::default() });
+        Writer::new(&PackHead { queue: "ü".repeat(200), via: Some("a\0b".into()), ..PackHead::default() });
     for payload in [vec![b'a'; TEXT_BYTES_MAX], vec![0; TEXT_BYTES_MAX / 5]] {
-        assert_eq!(writer.push(&Item { payload: &payload, ..small }), Err(WriteError::Full));
+        assert_eq!(writer.push(&MessageToPack { payload: &payload, ..small }), Err(WriteError::Full));
     }
-    assert_eq!(writer.push(&Item { topic: "a/#", ..small }), Err(WriteError::Unfit));
+    assert_eq!(writer.push(&MessageToPack { topic: "a/#", ..small }), Err(WriteError::Unfit));
     assert!(writer.is_empty() && writer.finish(1000).is_none());
     while writer.push(&small).is_ok() {}
     assert!(writer.finish(20).is_none());
@@ -164,12 +164,12 @@ fn the_writer_stops_at_the_limits_of_the_reader() {
 
     let many = |count| Properties { user: vec![("".into(), "".into()); count], ..Properties::default() };
     let mut writer = Writer::new(&head());
-    assert_eq!(writer.push(&Item { properties: Some(&many(257)), ..small }), Err(WriteError::Unfit));
-    while writer.push(&Item { properties: Some(&many(256)), ..small }).is_ok() {}
+    assert_eq!(writer.push(&MessageToPack { properties: Some(&many(257)), ..small }), Err(WriteError::Unfit));
+    while writer.push(&MessageToPack { properties: Some(&many(256)), ..small }).is_ok() {}
     assert_eq!(read(&writer.finish(usize::MAX).unwrap().bytes).unwrap().entries.len(), 128);
 
     let properties = Properties { correlation_data: Some(noise(2000).into()), ..Properties::default() };
-    let large = Item { payload: b"x", properties: Some(&properties), ..small };
+    let large = MessageToPack { payload: b"x", properties: Some(&properties), ..small };
     assert_eq!(write_piece(&head(), &large, 0, 0, 1000).unwrap_err(), WriteError::Full);
 }
 
@@ -232,5 +232,5 @@ fn a_malformed_line_is_named() {
 fn a_pack_holds_only_topics_below_its_parent() {
     assert_eq!(["a/b/pack", "pack", "/pack", "$a/pack"].map(parent), [Some("a/b/"), None, None, None]);
     let topics = ["a/b/c", "a/b/pack/c", "a/b/pack", "a/b", "a/bc/d", "$a/b/c"];
-    assert_eq!(topics.map(|topic| may_hold("a/b/pack", topic)), [true, true, false, false, false, false]);
+    assert_eq!(topics.map(|topic| may_contain("a/b/pack", topic)), [true, true, false, false, false, false]);
 }

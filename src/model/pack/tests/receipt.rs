@@ -1,22 +1,22 @@
 use crate::pack::{
-    Head, Item, MESSAGES_MAX, Outcome, PACK_BYTES_MAX, RECEIPT_BYTES_MAX, Receipt, Rejected, Sequence,
-    Writer, read,
+    MESSAGES_MAX, MessageToPack, PACK_BYTES_MAX, PackHead, PackSequence, RECEIPT_BYTES_MAX, Receipt,
+    ReceiptOutcome, RejectedMessages, Writer, read,
 };
 use crate::time::Wall;
 
-fn receipt(outcome: Outcome) -> Receipt {
+fn receipt(outcome: ReceiptOutcome) -> Receipt {
     Receipt { stream: 7, number: 2, outcome }
 }
 
 #[test]
 fn each_outcome_has_its_documented_form() {
-    let rejected = vec![Rejected { messages: vec![0, 3], reason: "ACL".into() }];
+    let rejected = vec![RejectedMessages { messages: vec![0, 3], reason: "ACL".into() }];
     for (outcome, rest) in [
-        (Outcome::Taken(Vec::new()), r#""taken""#),
-        (Outcome::Taken(rejected), r#""taken","rejected":[{"messages":[0,3],"reason":"ACL"}]"#),
-        (Outcome::NotNow("full".into()), r#""later","reason":"full""#),
-        (Outcome::OutOfSequence, r#""gap""#),
-        (Outcome::StartAgain, r#""restart""#),
+        (ReceiptOutcome::Taken(Vec::new()), r#""taken""#),
+        (ReceiptOutcome::Taken(rejected), r#""taken","rejected":[{"messages":[0,3],"reason":"ACL"}]"#),
+        (ReceiptOutcome::NotNow("full".into()), r#""later","reason":"full""#),
+        (ReceiptOutcome::OutOfSequence, r#""gap""#),
+        (ReceiptOutcome::StartAgain, r#""restart""#),
     ] {
         let receipt = receipt(outcome);
         let text = format!(r#"{{"stream":7,"number":2,"result":{rest}}}"#);
@@ -29,10 +29,11 @@ fn each_outcome_has_its_documented_form() {
 fn a_receipt_that_rejects_every_message_for_another_reason_is_within_the_limit() {
     let mut list = Vec::new();
     for index in 0..MESSAGES_MAX {
-        Rejected::add(&mut list, index, &format!("{index}{}", "\"".repeat(300)));
+        RejectedMessages::add(&mut list, index, &format!("{index}{}", "\"".repeat(300)));
     }
-    let decoded = Receipt::decode(&receipt(Outcome::Taken(list)).encode()).expect("it is within the limit");
-    let Outcome::Taken(list) = decoded.outcome else { panic!("{decoded:?}") };
+    let decoded =
+        Receipt::decode(&receipt(ReceiptOutcome::Taken(list)).encode()).expect("it is within the limit");
+    let ReceiptOutcome::Taken(list) = decoded.outcome else { panic!("{decoded:?}") };
     assert_eq!(list.iter().map(|rejected| rejected.messages.len()).sum::<usize>(), MESSAGES_MAX);
 }
 
@@ -44,16 +45,19 @@ fn a_malformed_receipt_is_none_and_a_reason_is_made_plain() {
     assert_eq!(decode(r#""other""#), None);
     assert_eq!(decode(r#""taken","rejected":[{"messages":[4096],"reason":""}]"#), None);
     assert_eq!(decode(&format!(r#""later","reason":"{}""#, "x".repeat(RECEIPT_BYTES_MAX))), None);
-    assert_eq!(decode(r#""later","new":1,"reason":"a\nb""#), Some(receipt(Outcome::NotNow("a?b".into()))));
+    assert_eq!(
+        decode(r#""later","new":1,"reason":"a\nb""#),
+        Some(receipt(ReceiptOutcome::NotNow("a?b".into())))
+    );
 }
 
 #[test]
 fn the_head_keeps_its_sequence_and_time() {
     for first in [false, true] {
-        let sequence = Some(Sequence { stream: 1 << 52, number: 0, first, last: first });
-        let head = Head { sequence, time: Some(Wall(5)), ..Head::default() };
+        let sequence = Some(PackSequence { stream: 1 << 52, number: 0, first, last: first });
+        let head = PackHead { sequence, time: Some(Wall(5)), ..PackHead::default() };
         let mut writer = Writer::new(&head);
-        writer.push(&Item { topic: "a/b", ..Item::default() }).expect("it fits");
+        writer.push(&MessageToPack { topic: "a/b", ..MessageToPack::default() }).expect("it fits");
         let packed = writer.finish(PACK_BYTES_MAX).expect("it fits");
         assert_eq!(read(&packed.bytes).expect("it is whole").head, head);
     }

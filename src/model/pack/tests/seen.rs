@@ -6,14 +6,14 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::message::MessageId;
-use crate::pack::Seen;
+use crate::pack::SeenIds;
 
 #[derive(Default)]
 struct Rows(BTreeMap<[u8; 8], Vec<u8>>);
 
 impl Rows {
     /// Returns the bytes that were written.
-    fn commit(&mut self, seen: &mut Seen) -> usize {
+    fn commit(&mut self, seen: &mut SeenIds) -> usize {
         let mut written = 0;
         for (key, value) in seen.take_changes() {
             written += value.as_ref().map_or(0, Vec::len);
@@ -25,8 +25,8 @@ impl Rows {
         written
     }
 
-    fn restart(&self, memory_bytes_max: usize) -> Seen {
-        let mut seen = Seen::new(memory_bytes_max);
+    fn restart(&self, memory_bytes_max: usize) -> SeenIds {
+        let mut seen = SeenIds::new(memory_bytes_max);
         for (key, value) in self.0.iter().rev() {
             seen.restore(key, value).unwrap();
         }
@@ -46,7 +46,7 @@ proptest! {
         steps in vec((0..2usize, 0..2usize, 0..2u64, 0..40u64, 0..30), 1..300),
         memory_bytes_max in prop_oneof![0..2000usize, Just(usize::MAX)],
     ) {
-        let mut seen = Seen::new(memory_bytes_max);
+        let mut seen = SeenIds::new(memory_bytes_max);
         let mut rows = Rows::default();
         let mut model = BTreeSet::new();
         for (topic, queue, run, number, restart) in steps {
@@ -72,7 +72,7 @@ proptest! {
 
 #[test]
 fn a_run_without_gaps_is_one_small_row() {
-    let mut seen = Seen::new(1000);
+    let mut seen = SeenIds::new(1000);
     let mut rows = Rows::default();
     for number in 1..=100_000 {
         seen.insert("a/p", "dc", id(number));
@@ -83,7 +83,7 @@ fn a_run_without_gaps_is_one_small_row() {
 
 #[test]
 fn a_queue_with_every_third_id_remembers_the_last_100_000_and_writes_little() {
-    let mut seen = Seen::new(usize::MAX);
+    let mut seen = SeenIds::new(usize::MAX);
     let mut rows = Rows::default();
     for pack in 0..2000 {
         for n in 0..100 {
@@ -101,7 +101,7 @@ fn a_queue_with_every_third_id_remembers_the_last_100_000_and_writes_little() {
 
 #[test]
 fn shuffled_ids_are_looked_up_together() {
-    let mut seen = Seen::new(usize::MAX);
+    let mut seen = SeenIds::new(usize::MAX);
     let shuffled = |n: u64| id(n * 7_919 % 100_003 * 2);
     for n in 0..30_000 {
         seen.insert("a/p", "dc", shuffled(n));
@@ -114,7 +114,7 @@ fn shuffled_ids_are_looked_up_together() {
 
 #[test]
 fn a_topic_with_many_runs_does_not_displace_the_others() {
-    let mut seen = Seen::new(10_000);
+    let mut seen = SeenIds::new(10_000);
     seen.insert("quiet/p", "dc", id(1));
     for run in 0..1000 {
         seen.insert("loud/p", "dc", MessageId { run, number: 1 });
@@ -125,7 +125,7 @@ fn a_topic_with_many_runs_does_not_displace_the_others() {
 #[test]
 fn the_stored_row_is_frozen() {
     let row = b"\x03a/p\x02dc\x01\x01\x0a\x01\x07\x00";
-    let mut seen = Seen::new(1000);
+    let mut seen = SeenIds::new(1000);
     for number in [5, 6, 2] {
         seen.insert("a/p", "dc", id(number));
     }

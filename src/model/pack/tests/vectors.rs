@@ -36,11 +36,21 @@ fn the_vector_of_messages_is_read_and_written_as_ever() {
     let id = MessageId::parse;
     let at = |ms: u64| Some(Wall(1_798_104_902_000 + ms));
     let text = Properties { payload_is_text: true, ..Properties::default() };
-    let plain = Item { topic: "sites/17/a", payload: b"21.5", qos: Qos::AtLeastOnce, ..Item::default() };
+    let plain = MessageToPack {
+        topic: "sites/17/a",
+        payload: b"21.5",
+        qos: Qos::AtLeastOnce,
+        ..MessageToPack::default()
+    };
     let expected = [
-        Item { id: id("4xq0m7c2ktb9e-1207"), time: at(7), ..plain },
-        Item { id: id("4xq0m7c2ktb9e-1208"), time: at(105), payload: "{\"ü\":\n1}".as_bytes(), ..plain },
-        Item {
+        MessageToPack { id: id("4xq0m7c2ktb9e-1207"), time: at(7), ..plain },
+        MessageToPack {
+            id: id("4xq0m7c2ktb9e-1208"),
+            time: at(105),
+            payload: "{\"ü\":\n1}".as_bytes(),
+            ..plain
+        },
+        MessageToPack {
             id: id("4xq0m7c2ktb9e-1211"),
             time: at(102),
             qos: Qos::AtMostOnce,
@@ -50,14 +60,15 @@ fn the_vector_of_messages_is_read_and_written_as_ever() {
             topic: "sites/17/b",
             payload: b"\xff\0",
         },
-        Item { retain: true, payload: b"", ..plain },
-        Item { time: at(102), qos: Qos::ExactlyOnce, properties: Some(&text), ..plain },
-        Item { id: id("0000000000001-1"), ..plain },
+        MessageToPack { retain: true, payload: b"", ..plain },
+        MessageToPack { time: at(102), qos: Qos::ExactlyOnce, properties: Some(&text), ..plain },
+        MessageToPack { id: id("0000000000001-1"), ..plain },
     ];
-    let head = Head { queue: "datacenter:high".into(), via: Some("gateway-17".into()), ..Head::default() };
+    let head =
+        PackHead { queue: "datacenter:high".into(), via: Some("gateway-17".into()), ..PackHead::default() };
     let pack = read(MESSAGES_PACK).unwrap();
     assert_eq!(pack.head, head);
-    assert_eq!(pack.entries.iter().map(Entry::as_item).collect::<Vec<_>>(), expected);
+    assert_eq!(pack.entries.iter().map(UnpackedMessage::as_item).collect::<Vec<_>>(), expected);
 
     let mut writer = Writer::new(&head);
     for item in &expected {
@@ -76,7 +87,7 @@ fn the_vectors_of_pieces_are_read_and_written_as_ever() {
     assert_eq!([first.piece, last.piece], [0, 4].map(|offset| Some(Piece { offset, size: 14, crc32 })));
     assert_eq!(last.entries[0].properties.as_deref(), Some(&all_properties()));
 
-    let whole = Item { payload: &payload, ..last.entries[0].as_item() };
+    let whole = MessageToPack { payload: &payload, ..last.entries[0].as_item() };
     let written = write_piece(&last.head, &whole, crc32, 4, 1000).unwrap();
     assert_eq!(inflated(&written.bytes), inflated(PIECE_PACKS[1]));
 }

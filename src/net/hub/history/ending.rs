@@ -1,11 +1,11 @@
 //! Why a client's connection ended.
 
 use tidegate_model::CloseReason;
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 
 /// Why a client's connection ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum DisconnectReason {
     /// The client sent a DISCONNECT.
     Clean,
     /// The socket closed or failed.
@@ -26,7 +26,7 @@ pub enum Ending {
     Closed,
 }
 
-impl Ending {
+impl DisconnectReason {
     /// The reason's name in JSON, which never changes, and its text for people.
     pub fn describe(self) -> (&'static str, &'static str) {
         match self {
@@ -48,18 +48,18 @@ impl Ending {
     }
 
     /// The ending for a client's mistake that an adapter has found; `None` if the connection stays open.
-    pub(crate) fn of_mistake(cause: Cause) -> Option<Self> {
+    pub(crate) fn of_mistake(cause: RejectionCause) -> Option<Self> {
         match cause {
-            Cause::ForeignWildcard => None,
-            Cause::Silent => Some(Self::KeepAlive),
-            Cause::TooLarge | Cause::Stalled => Some(Self::Limit),
-            Cause::Protocol => Some(Self::Protocol),
+            RejectionCause::ForeignWildcard => None,
+            RejectionCause::Silent => Some(Self::KeepAlive),
+            RejectionCause::TooLarge | RejectionCause::Stalled => Some(Self::Limit),
+            RejectionCause::Protocol => Some(Self::Protocol),
             _ => Some(Self::Closed),
         }
     }
 }
 
-impl From<CloseReason> for Ending {
+impl From<CloseReason> for DisconnectReason {
     fn from(reason: CloseReason) -> Self {
         match reason {
             CloseReason::TakenOver => Self::TakenOver,

@@ -34,14 +34,14 @@ pub(super) struct ClientLog {
 
 impl ClientLog {
     /// Logs the first login of a client, if the rate allows it. An assigned identifier names no device.
-    pub(super) fn note_arrival(&mut self, client: &str, record: &ClientRecord, now: Mono) {
+    pub(super) fn log_arrival(&mut self, client: &str, record: &ClientRecord, now: Mono) {
         if !Broker::is_assigned(client) && self.arrivals.take(ARRIVAL_MILLIS, now) {
             info!("{} has connected for the first time since the start", who(client, record));
         }
     }
 
     /// Logs that the client was lost or has become silent, if that is new and the rate allows it.
-    pub(super) fn note_absence(&mut self, client: &str, record: &mut ClientRecord, now: Now) {
+    pub(super) fn log_absence(&mut self, client: &str, record: &mut ClientRecord, now: Now) {
         if let Some(logged) = &record.absence_logged {
             let has_sent = record.pattern.last_s() > Some(seconds(logged.mono));
             let has_left = record.end().is_some_and(|(at, _)| at > logged.wall);

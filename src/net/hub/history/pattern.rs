@@ -23,7 +23,7 @@ pub(super) struct SendPattern {
 
 impl SendPattern {
     /// Records that the client connected or published at `at_s`. A time before the last one changes nothing.
-    pub(super) fn note(&mut self, at_s: u32) {
+    pub(super) fn record(&mut self, at_s: u32) {
         let pause = self.last_s.map_or(0, |last_s| at_s.saturating_sub(last_s));
         self.last_s = self.last_s.max(Some(at_s));
         if pause < SAME_S {

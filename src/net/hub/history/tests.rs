@@ -9,7 +9,7 @@ fn at(seconds: u32) -> Now {
 
 #[derive(Default)]
 struct Site {
-    history: History,
+    history: ClientHistory,
     opened: u64,
 }
 
@@ -18,17 +18,17 @@ impl Site {
         self.opened += 1;
         let id = ConnId(self.opened);
         let address = Some([192, 0, 2, host].into());
-        self.history.note_login(id, client.into(), &Identity::default(), address, at(second));
+        self.history.record_login(id, client.into(), &Identity::default(), address, at(second));
         id
     }
 
-    fn visit(&mut self, client: &str, host: u8, seconds: [u32; 2], ending: Ending) {
+    fn visit(&mut self, client: &str, host: u8, seconds: [u32; 2], ending: DisconnectReason) {
         let id = self.connect(client, host, seconds[0]);
-        self.history.note_end(id, ending, 0, at(seconds[1]));
+        self.history.record_end(id, ending, 0, at(seconds[1]));
     }
 
     /// Five devices, connected since the start, end `apart_s` one after the other from the first hour on.
-    fn five(ending: Ending, apart_s: u32) -> Self {
+    fn five(ending: DisconnectReason, apart_s: u32) -> Self {
         let mut site = Self::default();
         for n in 0..5 {
             site.visit(&format!("d{n}"), n, [0, HOUR + u32::from(n) * apart_s], ending);
@@ -62,22 +62,27 @@ type Publisher = (&'static str, fn(u32) -> bool);
 fn the_last_connections_are_kept_with_the_first_reason_for_each_end() {
     let mut site = Site::default();
     for n in 0..20 {
-        site.visit("pump", 1, [n, n], Ending::Clean);
+        site.visit("pump", 1, [n, n], DisconnectReason::Clean);
     }
     let old = site.connect("pump", 2, 30);
     let new = site.connect("pump", 3, 40);
-    for (id, ending) in [(old, Ending::Lost), (new, Ending::KeepAlive), (new, Ending::Closed)] {
-        site.history.note_end(id, ending, 0, at(50));
+    for (id, ending) in
+        [(old, DisconnectReason::Lost), (new, DisconnectReason::KeepAlive), (new, DisconnectReason::Closed)]
+    {
+        site.history.record_end(id, ending, 0, at(50));
     }
     let record = site.history.of("pump").unwrap();
     let ends: Vec<_> = record.connections().map(|connection| connection.end.unwrap()).collect();
-    assert_eq!(ends[..2], [(at(50).wall, Ending::KeepAlive), (at(40).wall, Ending::TakenOver)]);
+    assert_eq!(
+        ends[..2],
+        [(at(50).wall, DisconnectReason::KeepAlive), (at(40).wall, DisconnectReason::TakenOver)]
+    );
     assert_eq!((ends.len(), record.address()), (CONNECTIONS_MAX, Some([192, 0, 2, 3].into())));
 }
 
 #[test]
 fn devices_that_are_lost_together_have_vanished_until_they_are_back() {
-    let mut site = Site::five(Ending::KeepAlive, 30);
+    let mut site = Site::five(DisconnectReason::KeepAlive, 30);
     assert_eq!([HOUR + 125, HOUR + 130, 26 * HOUR].map(|second| site.vanished(second)), [0, 5, 0]);
     site.connect("stranger", 9, 2 * HOUR);
     assert_eq!(site.vanished(2 * HOUR), 5);
@@ -87,12 +92,12 @@ fn devices_that_are_lost_together_have_vanished_until_they_are_back() {
 
 #[test]
 fn devices_that_leave_sleep_fail_one_by_one_or_change_their_names_have_not_vanished() {
-    assert_eq!(Site::five(Ending::Clean, 0).vanished(2 * HOUR), 0);
-    assert_eq!(Site::five(Ending::Lost, 100).vanished(2 * HOUR), 0);
-    let mut asleep = Site::five(Ending::Lost, 0);
-    let mut renamed = Site::five(Ending::Lost, 0);
+    assert_eq!(Site::five(DisconnectReason::Clean, 0).vanished(2 * HOUR), 0);
+    assert_eq!(Site::five(DisconnectReason::Lost, 100).vanished(2 * HOUR), 0);
+    let mut asleep = Site::five(DisconnectReason::Lost, 0);
+    let mut renamed = Site::five(DisconnectReason::Lost, 0);
     for n in 0..5 {
-        asleep.visit(&format!("d{n}"), n, [2 * HOUR, 2 * HOUR + 20], Ending::KeepAlive);
+        asleep.visit(&format!("d{n}"), n, [2 * HOUR, 2 * HOUR + 20], DisconnectReason::KeepAlive);
         renamed.connect(&format!("new-{n}"), n, HOUR + 5);
     }
     assert_eq!([asleep.vanished(3 * HOUR), renamed.vanished(3 * HOUR)], [0, 0]);
@@ -103,7 +108,7 @@ fn short_connections_count_as_lost_devices_only_with_an_address_of_their_own() {
     for (addresses, connected_s, vanished) in [(1, 599, 0), (3, 20, 0), (6, 20, 6), (1, 600, 6)] {
         let mut site = Site::default();
         for n in 0..6 {
-            site.visit(&format!("d{n}"), n % addresses, [0, connected_s], Ending::Lost);
+            site.visit(&format!("d{n}"), n % addresses, [0, connected_s], DisconnectReason::Lost);
         }
         assert_eq!(site.vanished(HOUR), vanished, "{addresses} addresses, {connected_s} s");
     }
@@ -137,14 +142,14 @@ fn a_device_that_comes_back_has_to_be_regular_again() {
 #[test]
 fn a_crowd_takes_bounded_memory_and_evicts_neither_regular_nor_lost_devices() {
     let mut site = Site::after(30, &[("pump", |_| true)]);
-    site.visit("lost", 1, [0, 1], Ending::Lost);
+    site.visit("lost", 1, [0, 1], DisconnectReason::Lost);
     for n in 0..5000 {
-        site.visit(&format!("script-{n}"), 1, [HOUR, HOUR], Ending::Clean);
+        site.visit(&format!("script-{n}"), 1, [HOUR, HOUR], DisconnectReason::Clean);
     }
     assert!(site.history.of("lost").is_some());
     for n in 0..5000 {
         site.connect(&format!("crowd-{n}"), 1, HOUR);
-        let History { records, open, .. } = &site.history;
+        let ClientHistory { records, open, .. } = &site.history;
         assert!(records.len() <= CLIENTS_KEPT + CLIENTS_SPARE && open.len() <= records.len());
     }
     assert_eq!(site.silent(29 * 60 + 2 * HOUR), ["pump"]);
@@ -164,7 +169,7 @@ fn a_mass_loss_is_logged_at_a_bounded_rate_until_each_device_is_named_once() {
     };
     let mut site = Site::default();
     for n in 0..200 {
-        site.visit(&format!("d{n}"), n, [0, HOUR], Ending::Lost);
+        site.visit(&format!("d{n}"), n, [0, HOUR], DisconnectReason::Lost);
     }
     assert_eq!(logged(&site).len() as u64, log::BURST_LINES);
     for minute in 1..=180 {
@@ -178,8 +183,8 @@ fn a_mass_loss_is_logged_at_a_bounded_rate_until_each_device_is_named_once() {
 fn the_last_loss_of_a_flapping_device_and_the_silence_of_a_sleeping_one_are_logged() {
     let mut site = Site::default();
     for minute in 0..30 {
-        site.visit("flapping", 1, [60 * minute, 60 * minute + 5], Ending::Lost);
-        site.visit("sleeping", 2, [60 * minute, 60 * minute + 5], Ending::Clean);
+        site.visit("flapping", 1, [60 * minute, 60 * minute + 5], DisconnectReason::Lost);
+        site.visit("sleeping", 2, [60 * minute, 60 * minute + 5], DisconnectReason::Clean);
     }
     let logged = |site: &Site| {
         ["flapping", "sleeping"]

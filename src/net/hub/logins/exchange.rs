@@ -10,13 +10,13 @@ use tidegate_model::{ConnId, ConnectRequest, Mono};
 use tracing::debug;
 
 use super::{DEADLINES_MIN, LoginProgress, Logins, Pending, address_of, certificate_user, kept_bytes};
-use crate::hub::connections::Slot;
+use crate::hub::connections::ConnectionState;
 
 impl Logins {
     /// Starts the extended authentication that a client asks for in its login.
     pub(super) fn begin_exchange(
         &mut self,
-        slot: &Slot,
+        slot: &ConnectionState,
         method: Box<str>,
         message: Box<[u8]>,
         request: Box<ConnectRequest>,
@@ -36,7 +36,7 @@ impl Logins {
     /// Starts a re-authentication, which must be for the same `user`.
     pub(in crate::hub) fn reauthenticate(
         &mut self,
-        slot: &Slot,
+        slot: &ConnectionState,
         user: Option<Arc<str>>,
         message: Box<[u8]>,
         connections: usize,

@@ -6,9 +6,9 @@
 
 use std::collections::HashMap;
 
-use tidegate_access::logins::{Begin, LoginResult};
-use tidegate_access::roles::Operators;
-use tidegate_access::{Denied, Login};
+use tidegate_access::logins::{BeginOutcome, LoginResult};
+use tidegate_access::roles::WebUiUsers;
+use tidegate_access::{Login, LoginDenial};
 use tidegate_model::Mono;
 
 use super::Logins;
@@ -36,7 +36,7 @@ impl OperatorLogins {
 
 impl Logins {
     /// The current roles, users and groups.
-    pub fn operators(&self) -> Operators {
+    pub fn operators(&self) -> WebUiUsers {
         self.operators.clone()
     }
 
@@ -46,10 +46,10 @@ impl Logins {
         operator_logins.asked = operator_logins.asked.wrapping_add(1);
         let number = u64::from(operator_logins.asked) << 32 | NO_SLOT;
         let result = match operator_logins.results.len() {
-            OPERATOR_LOGINS_MAX.. => Some(Err(Denied::Busy)),
+            OPERATOR_LOGINS_MAX.. => Some(Err(LoginDenial::Busy)),
             _ => match self.gate.begin_operator(number, login, now) {
-                Begin::Done(result) => Some(result),
-                Begin::Wait => None,
+                BeginOutcome::Done(result) => Some(result),
+                BeginOutcome::Wait => None,
             },
         };
         self.operator_logins.results.insert(number, result);

@@ -17,13 +17,13 @@
 
 mod reservations;
 
-use tidegate_model::limits::{BLOCKED_COMMANDS_PART, SMALL_PACKETS_PART};
+use tidegate_model::limits::{BLOCKED_COMMANDS_DIVISOR, SMALL_PACKETS_DIVISOR};
 use tidegate_model::{ConnId, Mono};
 
 use super::blocked::WaitReason;
-use super::connections::{Connections, Slot};
+use super::connections::{ConnectionState, Connections};
 use crate::traffic::Traffic;
-use reservations::{Reservations, Stage};
+use reservations::{ReservationStage, Reservations};
 
 /// The most bytes that are allocated in advance for a packet without a reservation. Beyond that its buffer
 /// grows only with the bytes that arrive, whatever length the header announces.
@@ -34,7 +34,7 @@ const LARGE_BYTES_MIN: usize = 64 << 10;
 /// It then waits with one usual read in its buffer, like a large packet that announces its length.
 const CROWDED_OPEN_ENDED_BYTES_MIN: usize = 16 << 10;
 /// A message shares its read buffer if the unused rest is at most the packet's length divided by this number.
-pub(super) const SLACK_PART: usize = 8;
+pub(super) const SLACK_DIVISOR: usize = 8;
 /// The smallest packet length that is predicted and read in place. Shorter packets fit into a usual read.
 const EXPECTED_BYTES_MIN: usize = 16 << 10;
 /// The largest packet length that is predicted and read in place. Longer packets need several reads anyway.
@@ -56,7 +56,7 @@ enum Reserved {
 
 /// The buffered input of one connection, and the sizes of its recent packets.
 #[derive(Debug, Default)]
-pub(super) struct Input {
+pub(super) struct InputBuffer {
     /// The start of a packet whose end has not arrived, or packets that must wait.
     partial: Vec<u8>,
     /// The length of the first packet in `partial`, once known.
@@ -72,7 +72,7 @@ pub(super) struct Input {
     is_steady: bool,
 }
 
-impl Input {
+impl InputBuffer {
     pub(super) fn bytes(&self) -> &[u8] {
         &self.partial
     }
@@ -130,12 +130,12 @@ impl Input {
     }
 
     /// Records a read of `bytes` with this many packets.
-    pub(super) fn note_read(&mut self, bytes: usize, packets: u64) {
+    pub(super) fn record_read(&mut self, bytes: usize, packets: u64) {
         self.is_coarse = bytes as u64 >= packets * COARSE_BYTES_MIN;
     }
 
     /// Records the length of a completed packet, in order to predict the next one.
-    pub(super) fn note_packet(&mut self, bytes: usize) {
+    pub(super) fn record_packet(&mut self, bytes: usize) {
         let is_large = (EXPECTED_BYTES_MIN..=EXPECTED_BYTES_MAX).contains(&bytes);
         let length = if is_large { bytes as u32 } else { 0 };
         self.is_steady = is_large && length == self.last_length;
@@ -143,7 +143,7 @@ impl Input {
     }
 }
 
-/// The memory of all connections' [`Input`].
+/// The memory of all connections' [`InputBuffer`].
 #[derive(Debug)]
 pub(super) struct ReadBuffers {
     bytes: u64,
@@ -159,7 +159,7 @@ pub(super) struct ReadBuffers {
 
 impl ReadBuffers {
     pub(super) fn new(bytes_max: u64, frame_bytes_max: u64) -> Self {
-        let reservations = Reservations::new(bytes_max / BLOCKED_COMMANDS_PART);
+        let reservations = Reservations::new(bytes_max / BLOCKED_COMMANDS_DIVISOR);
         let open_ended_bytes_max = frame_bytes_max.min(bytes_max) as usize;
         Self {
             bytes: 0,
@@ -185,7 +185,7 @@ impl ReadBuffers {
         self.reservations.bytes()
     }
 
-    pub(super) fn append(&mut self, input: &mut Input, bytes: &[u8]) {
+    pub(super) fn append(&mut self, input: &mut InputBuffer, bytes: &[u8]) {
         let before = input.partial.capacity();
         let len = input.partial.len();
         let wanted = len + bytes.len();
@@ -194,7 +194,7 @@ impl ReadBuffers {
                 (false, _) => input.need.min((before * 2).max(UNRESERVED_BYTES_MAX)),
                 // Allocate a reserved packet at once, because growing might copy it.
                 (true, false) => input.need,
-                (true, true) => self.open_ended_bytes_max.min(wanted + wanted / SLACK_PART),
+                (true, true) => self.open_ended_bytes_max.min(wanted + wanted / SLACK_DIVISOR),
             };
             input.partial.reserve_exact(room.max(wanted) - len);
         }
@@ -204,7 +204,7 @@ impl ReadBuffers {
 
     /// Buffers what is left of a read.
     #[inline]
-    pub(super) fn keep(&mut self, slot: &mut Slot, rest: &[u8], now: Mono) {
+    pub(super) fn keep(&mut self, slot: &mut ConnectionState, rest: &[u8], now: Mono) {
         if !rest.is_empty() && !slot.ending {
             if slot.input.partial.is_empty() {
                 self.reserve_early(slot, slot.input.need, now);
@@ -214,13 +214,13 @@ impl ReadBuffers {
     }
 
     /// Takes a connection's buffer, with the length of its first packet if that is known.
-    pub(super) fn take(&mut self, input: &mut Input) -> (Vec<u8>, usize) {
+    pub(super) fn take(&mut self, input: &mut InputBuffer) -> (Vec<u8>, usize) {
         self.bytes -= input.partial.capacity() as u64;
         (std::mem::take(&mut input.partial), input.need)
     }
 
     /// Undoes [`take`](Self::take).
-    pub(super) fn put_back(&mut self, input: &mut Input, buffer: Vec<u8>) {
+    pub(super) fn put_back(&mut self, input: &mut InputBuffer, buffer: Vec<u8>) {
         self.bytes += buffer.capacity() as u64;
         input.partial = buffer;
     }
@@ -235,10 +235,14 @@ impl ReadBuffers {
         }
     }
 
-    /// The buffer for a connection that [is read in place](Input::is_read_in_place), and the bytes that it
+    /// The buffer for a connection that [is read in place](InputBuffer::is_read_in_place), and the bytes that it
     /// lacks. `has_small_room`: a packet too small for a reservation may be read now.
     #[inline(never)]
-    pub(super) fn lend(&mut self, slot: &mut Slot, has_small_room: bool) -> Option<(Vec<u8>, usize)> {
+    pub(super) fn lend(
+        &mut self,
+        slot: &mut ConnectionState,
+        has_small_room: bool,
+    ) -> Option<(Vec<u8>, usize)> {
         if slot.ending || slot.must_wait() {
             return None;
         }
@@ -267,7 +271,7 @@ impl ReadBuffers {
     }
 
     /// Takes back a buffer that was lent.
-    pub(super) fn take_back(&mut self, slot: Option<&mut Slot>, buffer: Vec<u8>) {
+    pub(super) fn take_back(&mut self, slot: Option<&mut ConnectionState>, buffer: Vec<u8>) {
         if buffer.is_empty() {
             self.bytes -= buffer.capacity() as u64;
             self.spare = buffer;
@@ -277,14 +281,14 @@ impl ReadBuffers {
     }
 
     /// Reserves room for a predicted packet, once its first bytes have been read in place.
-    pub(super) fn note_read_in_place(&mut self, slot: &mut Slot, now: Mono) {
+    pub(super) fn on_read_in_place(&mut self, slot: &mut ConnectionState, now: Mono) {
         if slot.input.need == 0 {
             self.reserve_early(slot, slot.input.partial.len(), now);
         }
     }
 
     /// Reserves room at the start of a large packet if possible, which saves a copy later.
-    fn reserve_early(&mut self, slot: &mut Slot, bytes: usize, now: Mono) {
+    fn reserve_early(&mut self, slot: &mut ConnectionState, bytes: usize, now: Mono) {
         let may_ask = slot.input.reserved == Reserved::No && !slot.ending;
         if self.needs_reservation(bytes) && may_ask && self.reservations.has_room(bytes) {
             slot.input.reserved = Reserved::Yes;
@@ -307,7 +311,7 @@ impl ReadBuffers {
         traffic: &mut Traffic,
         now: Mono,
     ) {
-        let Slot { id, ref input, ending, blocked, .. } = slots[key];
+        let ConnectionState { id, ref input, ending, blocked, .. } = slots[key];
         let arrived = input.partial.len();
         let bytes = if input.is_open_ended { self.open_ended_bytes(&slots[key]) } else { input.need };
         let unallocated = bytes.saturating_sub(input.partial.capacity());
@@ -316,7 +320,7 @@ impl ReadBuffers {
             (Reserved::No, false) | (Reserved::Waiting, true) => return,
             // Keep the reservation of a complete packet while its command is blocked.
             (Reserved::Yes, _) if blocked => return,
-            (Reserved::Yes, true) if self.reservations.note_progress(id, bytes, arrived, now) => {
+            (Reserved::Yes, true) if self.reservations.record_progress(id, bytes, arrived, now) => {
                 return self.reservations.set_unallocated(id, unallocated);
             }
             _ => self.release_reservation(slots, key, now),
@@ -336,16 +340,16 @@ impl ReadBuffers {
 
     /// Frees the unused part of a buffer that must wait. A packet that began in the last read of a large one
     /// was allocated whole, under that one's reservation.
-    fn shrink(&mut self, input: &mut Input) {
+    fn shrink(&mut self, input: &mut InputBuffer) {
         let (mut buffer, _) = self.take(input);
         buffer.shrink_to_fit();
         self.put_back(input, buffer);
     }
 
     /// The length that the connection's open-ended frame is taken to have.
-    fn open_ended_bytes(&self, slot: &Slot) -> usize {
+    fn open_ended_bytes(&self, slot: &ConnectionState) -> usize {
         let input = &slot.input;
-        let is_crowded = self.unreserved_bytes() > self.bytes_max / SMALL_PACKETS_PART / 4;
+        let is_crowded = self.unreserved_bytes() > self.bytes_max / SMALL_PACKETS_DIVISOR / 4;
         let asks_early = is_crowded || input.reserved != Reserved::No;
         let large_from = if asks_early { CROWDED_OPEN_ENDED_BYTES_MIN } else { LARGE_BYTES_MIN };
         if slot.attached && input.need >= large_from {
@@ -366,7 +370,7 @@ impl ReadBuffers {
 
     /// Sets the connection's reservation, if it has one, to the `bytes` of its command, which is now blocked for
     /// `reason`.
-    pub(super) fn note_blocked(
+    pub(super) fn on_blocked(
         &mut self,
         slots: &mut Connections,
         key: usize,
@@ -375,15 +379,15 @@ impl ReadBuffers {
         now: Mono,
     ) {
         let stage = match reason {
-            WaitReason::Room { .. } => Stage::Parked,
-            WaitReason::Consumer(_) => Stage::Held,
+            WaitReason::Room { .. } => ReservationStage::Parked,
+            WaitReason::Consumer(_) => ReservationStage::AwaitsConsumer,
         };
         self.reservations.complete(slots[key].id, usize::try_from(bytes).unwrap_or(usize::MAX), stage);
         self.grant_waiting(slots, now);
     }
 
     /// Records that a command is no longer blocked.
-    pub(super) fn note_released(&mut self) {
+    pub(super) fn on_released(&mut self) {
         self.has_changed = true;
     }
 
@@ -398,7 +402,7 @@ impl ReadBuffers {
     pub(super) fn grant_past_parked(
         &mut self,
         slots: &mut Connections,
-        mut would_park: impl FnMut(&Slot) -> bool,
+        mut would_park: impl FnMut(&ConnectionState) -> bool,
         now: Mono,
     ) -> bool {
         self.has_changed = false;
@@ -444,7 +448,8 @@ impl ReadBuffers {
         if self.next_timeout().is_none_or(|at| at > now) {
             return Vec::new();
         }
-        let is_excused = |id, is_overdue| reading_was_paused || (is_overdue && slots.is_held(id));
+        let is_excused =
+            |id, is_overdue| reading_was_paused || (is_overdue && slots.is_blocked_or_paused(id));
         self.reservations.overdue(now, is_excused)
     }
 
@@ -457,11 +462,11 @@ impl ReadBuffers {
 
     #[cold]
     fn next_to_close(&self, slots: &Connections) -> Option<usize> {
-        let reserved = self.reservations.holders().filter_map(|id| slots.get(id));
+        let reserved = self.reservations.owners().filter_map(|id| slots.get(id));
         let reserved: u64 = reserved.map(|slot| slot.input.partial.capacity() as u64).sum();
         // Close nobody if only reserved packets cause the excess. A single one may exceed its share, and the
         // unreserved buffers are within theirs.
-        if reserved > 0 && self.bytes - reserved <= self.bytes_max / SMALL_PACKETS_PART {
+        if reserved > 0 && self.bytes - reserved <= self.bytes_max / SMALL_PACKETS_DIVISOR {
             return None;
         }
 
@@ -469,7 +474,7 @@ impl ReadBuffers {
         // buffer may then be the result of the worker that they all wait for.
         let waiting = self.reservations.waiters().filter_map(|id| slots.get(id));
         let waiting: u64 = waiting.map(|slot| slot.input.partial.capacity() as u64).sum();
-        if waiting > self.bytes_max / SMALL_PACKETS_PART {
+        if waiting > self.bytes_max / SMALL_PACKETS_DIVISOR {
             return self.reservations.waiters().find_map(|id| slots.key(id));
         }
 

@@ -35,15 +35,15 @@ struct Reservation {
     unallocated: usize,
     granted: Mono,
     heard: Mono,
-    stage: Stage,
+    stage: ReservationStage,
 }
 
 /// How far a packet with a reservation has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum ReservationStage {
     Arriving,
     /// Its command waits for a consumer to catch up. That wait ends by itself if the consumer stalls.
-    Held,
+    AwaitsConsumer,
     /// Its command waits for room.
     Parked,
 }
@@ -98,7 +98,7 @@ impl Reservations {
         }
     }
 
-    pub(super) fn holders(&self) -> impl Iterator<Item = ConnId> {
+    pub(super) fn owners(&self) -> impl Iterator<Item = ConnId> {
         self.granted.keys().copied()
     }
 
@@ -119,19 +119,19 @@ impl Reservations {
     pub(super) fn grant(&mut self, id: ConnId, bytes: usize, arrived: usize, now: Mono) {
         debug_assert!(!self.granted.contains_key(&id), "I5: a connection has at most one reservation");
         self.bytes += bytes as u64;
-        let stage = Stage::Arriving;
+        let stage = ReservationStage::Arriving;
         let reservation = Reservation { bytes, arrived, unallocated: 0, granted: now, heard: now, stage };
         self.granted.insert(id, reservation);
     }
 
     /// Sets a reservation to the `bytes` of its command, which has left the buffer and waits at `stage`.
-    pub(super) fn complete(&mut self, id: ConnId, bytes: usize, stage: Stage) {
+    pub(super) fn complete(&mut self, id: ConnId, bytes: usize, stage: ReservationStage) {
         let Some(reservation) = self.granted.get_mut(&id) else { return };
         self.bytes = self.bytes - reservation.bytes as u64 + bytes as u64;
         reservation.bytes = bytes;
 
-        self.parked -= usize::from(reservation.stage == Stage::Parked);
-        self.parked += usize::from(stage == Stage::Parked);
+        self.parked -= usize::from(reservation.stage == ReservationStage::Parked);
+        self.parked += usize::from(stage == ReservationStage::Parked);
         reservation.stage = stage;
 
         self.set_unallocated(id, bytes);
@@ -173,9 +173,9 @@ impl Reservations {
 
     /// Records that `arrived` bytes of a packet of length `bytes` are here. Returns `false` if that is not
     /// the packet for which the connection has its reservation.
-    pub(super) fn note_progress(&mut self, id: ConnId, bytes: usize, arrived: usize, now: Mono) -> bool {
+    pub(super) fn record_progress(&mut self, id: ConnId, bytes: usize, arrived: usize, now: Mono) -> bool {
         let Some(reservation) = self.granted.get_mut(&id) else { return false };
-        let is_same_packet = reservation.stage == Stage::Arriving
+        let is_same_packet = reservation.stage == ReservationStage::Arriving
             && reservation.bytes == bytes
             && reservation.arrived <= arrived;
         if is_same_packet {
@@ -191,7 +191,7 @@ impl Reservations {
             Some(reservation) => {
                 self.bytes -= reservation.bytes as u64;
                 self.unallocated -= reservation.unallocated as u64;
-                self.parked -= usize::from(reservation.stage == Stage::Parked);
+                self.parked -= usize::from(reservation.stage == ReservationStage::Parked);
             }
             None => self.waiting.retain(|(waiting, _)| *waiting != id),
         }
@@ -245,10 +245,10 @@ mod tests {
         let would_park = |id| id == ConnId(2);
         assert_eq!(all.next_that_passes(would_park), None);
 
-        all.complete(ConnId(1), 40, Stage::Parked);
+        all.complete(ConnId(1), 40, ReservationStage::Parked);
         assert_eq!(all.next_that_passes(would_park), Some((ConnId(3), 90)));
         all.grant(ConnId(3), 90, 0, Mono(0));
-        all.complete(ConnId(3), 90, Stage::Held);
+        all.complete(ConnId(3), 90, ReservationStage::AwaitsConsumer);
         assert_eq!(all.next_that_passes(would_park), None);
 
         all.remove(ConnId(3));

@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidegate_access::policy::Access;
-use tidegate_access::scram::answer_to;
+use tidegate_access::policy::AccessConfig;
+use tidegate_access::scram::client_response;
 use tidegate_access::scram::{ITERATIONS_MIN, SALT_BYTES, Verifier};
-use tidegate_access::{Policy, Users};
+use tidegate_access::{LoginPolicy, Users};
 use tidegate_broker::Broker;
 use tidegate_model::{BrokerConfig, ConnId, Mono, Now, Protocol, Random, Timeline, Wall};
 
 use crate::hub::Hub;
 use crate::hub::tests::rig;
-use crate::origin::{Origin, PeerAddress};
+use crate::origin::{ConnectionOrigin, PeerAddress};
 
 /// Steps of the model test.
 const STEPS: u64 = 4_000;
@@ -117,9 +117,9 @@ impl World {
         let line =
             |user: &str| format!("{user}:{}\n", Verifier::create(b"right", &[3; SALT_BYTES], iterations));
         let users = Users::parse(&(line("ann") + &line("bob"))).unwrap();
-        let policy = Policy { users: Some(Arc::new(users)), ..Policy::default() };
+        let policy = LoginPolicy { users: Some(Arc::new(users)), ..LoginPolicy::default() };
         let mut world = Self { hub, mono: Mono(1), random: Random(seed), clients: BTreeMap::new() };
-        let access = Access { policy, listeners: vec![Default::default()], ..Access::default() };
+        let access = AccessConfig { policy, listeners: vec![Default::default()], ..AccessConfig::default() };
         world.hub.set_access(access, world.now());
         world
     }
@@ -163,7 +163,7 @@ impl World {
         let (id, state) = match self.clients.remove(&who) {
             Some(client) => client,
             None => {
-                let origin = Origin::plain(PeerAddress::Local);
+                let origin = ConnectionOrigin::plain(PeerAddress::Local);
                 (self.hub.open(Protocol::Mqtt, origin, self.now()).expect("there is room"), State::Offline)
             }
         };
@@ -267,7 +267,7 @@ impl World {
         };
         let exists = user != "nobody";
         let (packet, reason) = match self.below(8) {
-            0 => (auth(0x18, METHOD, answer_to(&first(user), challenge, b"wrong").as_bytes()), 0x87),
+            0 => (auth(0x18, METHOD, client_response(&first(user), challenge, b"wrong").as_bytes()), 0x87),
             1 => (auth(0x18, METHOD, b"c=biws,r=x,p=AAAA"), 0x87),
             2 => (auth(0x19, METHOD, &first(user)), 0x82),
             3 => (auth(0x18, "SCRAM-SHA-1", b""), 0x82),
@@ -278,7 +278,7 @@ impl World {
             }
             4 => (vec![0xc0, 0], 0x82),
             _ => {
-                let right = answer_to(&first(user), challenge, b"right");
+                let right = client_response(&first(user), challenge, b"right");
                 (auth(0x18, METHOD, right.as_bytes()), if exists { 0 } else { 0x87 })
             }
         };

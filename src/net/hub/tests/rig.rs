@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tidegate_model::storage::fake::FakeStore;
 use tidegate_model::{ConnId, Now, StoreEvent};
 
-use crate::hub::{Hub, Output};
+use crate::hub::{Hub, PendingOutput};
 
 impl Hub {
     /// Moves what is to be written to a connection to `read`: its socket takes all of it.
@@ -15,8 +15,8 @@ impl Hub {
             let before = read.len();
             match self.output(id) {
                 None => return,
-                Some(Output::Single(bytes)) => read.extend_from_slice(bytes),
-                Some(Output::Many(slices)) => {
+                Some(PendingOutput::Single(bytes)) => read.extend_from_slice(bytes),
+                Some(PendingOutput::Many(slices)) => {
                     for s in &slices {
                         read.extend_from_slice(s);
                     }

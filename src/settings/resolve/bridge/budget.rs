@@ -8,7 +8,7 @@ use tidegate_model::Priority;
 use super::tunnel::interface_mistake;
 use crate::place::SettingsError;
 use crate::raw::RawBudget;
-use crate::resolve::Check;
+use crate::resolve::KeyCheck;
 
 /// The most names in `unmetered`.
 const UNMETERED_MAX: usize = 16;
@@ -17,7 +17,7 @@ const UNMETERED_MAX: usize = 16;
 pub(super) fn apply(
     raw: &RawBudget,
     at: &str,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
     link: &mut LinkConfig,
 ) -> Result<(), SettingsError> {
     if raw.bytes.is_none() {

@@ -1,18 +1,18 @@
 //! The protocol of a central broker, and the keys that belong to it.
 
 use tidegate_bridge::config::Rule;
-use tidegate_bridge::config::kind::Kind;
+use tidegate_bridge::config::kind::ProtocolKind;
 
 use crate::place::SettingsError;
 use crate::raw::RawBridge;
-use crate::resolve::Check;
+use crate::resolve::KeyCheck;
 
 /// Longest name of a virtual host, in bytes: that of RabbitMQ.
 const VIRTUAL_HOST_BYTES_MAX: usize = 255;
 
 /// The protocol, which is the same at all addresses.
-pub fn of(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Kind, SettingsError> {
-    let mut kinds = raw.url.iter().chain(&raw.urls).map(|url| Kind::of(url));
+pub fn of(raw: &RawBridge, at: &str, check: &KeyCheck<'_>) -> Result<ProtocolKind, SettingsError> {
+    let mut kinds = raw.url.iter().chain(&raw.urls).map(|url| ProtocolKind::of(url));
     let first = kinds.next().unwrap_or_default();
     match kinds.all(|kind| kind == first) {
         true => Ok(first),
@@ -26,13 +26,13 @@ pub fn of(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Kind, Settings
 /// The virtual host of a STOMP broker.
 pub(crate) fn virtual_host(
     raw: &RawBridge,
-    kind: Kind,
+    kind: ProtocolKind,
     at: &str,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<Option<String>, SettingsError> {
     let key = format!("{at}.virtual_host");
     match &raw.virtual_host {
-        Some(_) if kind != Kind::Stomp => {
+        Some(_) if kind != ProtocolKind::Stomp => {
             check.fail(&key, "applies only with stomp:// or stomps:// in `url`: remove this key")
         }
         Some(name)
@@ -48,6 +48,6 @@ pub(crate) fn virtual_host(
 }
 
 /// Marks the rules of a STOMP or NATS bridge, whose central broker separates topic levels with dots.
-pub fn rules(kind: Kind, rules: Vec<Rule>) -> Vec<Rule> {
-    rules.into_iter().map(|rule| Rule { is_dotted: kind != Kind::Mqtt, ..rule }).collect()
+pub fn rules(kind: ProtocolKind, rules: Vec<Rule>) -> Vec<Rule> {
+    rules.into_iter().map(|rule| Rule { is_dotted: kind != ProtocolKind::Mqtt, ..rule }).collect()
 }

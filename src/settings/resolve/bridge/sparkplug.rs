@@ -7,7 +7,7 @@
 use tidegate_bridge::config::rules::{Direction, RuleSet};
 use tidegate_bridge::config::{LinkConfig, Rule};
 use tidegate_bridge::targets::sharding::key_of;
-use tidegate_model::link::priority::PriorityRules;
+use tidegate_model::bridge::priority::PriorityRules;
 use tidegate_model::{Priority, topic};
 
 const NAMESPACE: &str = "spBv1.0";

@@ -4,7 +4,7 @@
 
 use tidegate_bridge::config::stamps::StampNames;
 
-use super::Check;
+use super::KeyCheck;
 use crate::raw::{RawBridge, RawOut};
 
 /// The keys that a bridge can set for its `out` rules.
@@ -24,7 +24,7 @@ pub(super) fn names(rule: &RawOut, bridge: &RawBridge) -> StampNames {
 
 /// The path at which `key` of the bridge `at`, such as `out[0].id_property`, has got its value. For a name that a
 /// rule has inherited, that is the bridge's own key.
-pub(super) fn written_path(at: &str, key: &str, check: &Check<'_>) -> String {
+pub(super) fn written_path(at: &str, key: &str, check: &KeyCheck<'_>) -> String {
     let path = format!("{at}.{key}");
     match key.rsplit_once('.') {
         Some((_, name)) if STAMP_KEYS.contains(&name) && !check.origins.is_set(&path) => {

@@ -1,12 +1,12 @@
 //! The order of a bridge's primary and standbys.
 
 use tidegate_bridge::config::address::{Address, parse};
-use tidegate_bridge::config::standbys::Standbys;
-use tidegate_model::link::placement;
+use tidegate_bridge::config::standbys::StandbyKind;
+use tidegate_model::bridge::placement;
 
 use super::Url;
 use crate::raw::RawBridge;
-use crate::resolve::Check;
+use crate::resolve::KeyCheck;
 
 /// The addresses without duplicates, the primary first. With `spread`, the order depends on the gateway's ID.
 pub fn in_order(urls: Vec<Url>, raw: &RawBridge) -> Vec<Url> {
@@ -33,12 +33,12 @@ fn is_same(one: &Url, other: &Url) -> bool {
 }
 
 /// How the bridge's addresses are related: with `spread` they are the nodes of one cluster.
-pub fn kind(raw: &RawBridge) -> Standbys {
-    if raw.spread { Standbys::Cluster } else { Standbys::Unknown }
+pub fn kind(raw: &RawBridge) -> StandbyKind {
+    if raw.spread { StandbyKind::Cluster } else { StandbyKind::Unknown }
 }
 
 /// Warns of each address that is listed twice, since one of the two is probably a typo.
-pub fn add_warnings(raw: &RawBridge, at: &str, check: &Check<'_>, warnings: &mut Vec<String>) {
+pub fn add_warnings(raw: &RawBridge, at: &str, check: &KeyCheck<'_>, warnings: &mut Vec<String>) {
     let brokers = raw.upstream.iter().enumerate();
     let of_brokers = brokers.map(|(index, one)| (format!("{at}.upstream[{index}].urls"), &one.urls));
     let url_lists = std::iter::once((format!("{at}.urls"), &raw.urls)).chain(of_brokers);

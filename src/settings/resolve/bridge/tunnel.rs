@@ -8,13 +8,13 @@ use tidegate_bridge::proxy::TEXT_BYTES_MAX;
 
 use crate::place::SettingsError;
 use crate::raw::RawBridge;
-use crate::resolve::Check;
+use crate::resolve::KeyCheck;
 
 /// Longest name of a network interface in Linux, in bytes.
 const INTERFACE_BYTES_MAX: usize = 15;
 
 /// The proxy with its login. `at` is the bridge's key path.
-pub fn proxy(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Option<Proxy>, SettingsError> {
+pub fn proxy(raw: &RawBridge, at: &str, check: &KeyCheck<'_>) -> Result<Option<Proxy>, SettingsError> {
     let key = |name: &str| format!("{at}.{name}");
     let logins = [
         ("proxy_username", raw.proxy_username.is_some()),
@@ -51,7 +51,7 @@ pub fn proxy(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Option<Prox
 pub(crate) fn local_address(
     raw: &RawBridge,
     at: &str,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<Option<IpAddr>, SettingsError> {
     let Some(text) = &raw.local_address else { return Ok(None) };
     let key = format!("{at}.local_address");
@@ -69,7 +69,7 @@ pub(crate) fn local_address(
 pub(crate) fn interface(
     raw: &RawBridge,
     at: &str,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<Option<String>, SettingsError> {
     let Some(name) = &raw.interface else { return Ok(None) };
     if let Some(what) = interface_mistake(name) {
@@ -88,7 +88,7 @@ pub(super) fn interface_mistake(name: &str) -> Option<String> {
 }
 
 /// Checks the length of `alpn`, and that the bridge uses TLS.
-pub(crate) fn alpn(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<(), SettingsError> {
+pub(crate) fn alpn(raw: &RawBridge, at: &str, check: &KeyCheck<'_>) -> Result<(), SettingsError> {
     let key = format!("{at}.alpn");
     let urls = raw.url.iter().chain(&raw.urls);
     match &raw.alpn {

@@ -2,20 +2,20 @@
 
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::rules::{Mistake, remote_filters_overlap};
-use tidegate_bridge::config::standbys::Standbys;
+use tidegate_bridge::config::standbys::StandbyKind;
 use tidegate_bridge::config::{self, LinkConfig, Rule};
-use tidegate_model::link::placement::{KEY_LEVELS_MAX, KeyLevels, WEIGHT_MAX, backups};
+use tidegate_model::bridge::placement::{KEY_LEVELS_MAX, KeyLevels, WEIGHT_MAX, backups};
 use tidegate_model::text::units::Count;
 
 use super::{addresses, link, required, tunnel};
 use crate::place::SettingsError;
-use crate::raw::{BYTES_PER_SECOND, RawBridge, RawKey, RawOut, RawUpstream, UPSTREAMS_MAX};
-use crate::resolve::Check;
+use crate::raw::{BYTES_PER_SECOND, RawBridge, RawKeyLevels, RawOut, RawUpstream, UPSTREAMS_MAX};
+use crate::resolve::KeyCheck;
 
 /// The links of one bridge, in the order of its central brokers.
-pub fn links(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<Vec<LinkConfig>, SettingsError> {
+pub fn links(raw: &RawBridge, at: &str, check: &KeyCheck<'_>) -> Result<Vec<LinkConfig>, SettingsError> {
     if raw.upstream.is_empty() {
-        refuse_shard_keys(raw, at, check)?;
+        reject_shard_keys(raw, at, check)?;
         return Ok(vec![link(raw, at, check)?]);
     }
     let key = format!("{at}.upstream");
@@ -91,7 +91,7 @@ fn add_shards_as_standbys(links: &mut [LinkConfig]) {
             paths.push(path.clone());
         }
         link.websockets = tunnel::websockets(paths);
-        link.standbys = Standbys::Others;
+        link.standbys = StandbyKind::OtherShards;
     }
 }
 
@@ -101,7 +101,7 @@ fn shard_link(
     upstream: &RawUpstream,
     at: &str,
     own: &str,
-    check: &Check<'_>,
+    check: &KeyCheck<'_>,
 ) -> Result<LinkConfig, SettingsError> {
     let name = required(&upstream.name, &format!("{own}.name"), "a short name, such as \"a\"", check)?;
     let weight = check.within(&format!("{own}.weight"), upstream.weight, 0..=WEIGHT_MAX.into())?;
@@ -131,7 +131,7 @@ fn shard_link(
 }
 
 /// Fails if a rule sets `key` or `masters`. For a bridge without shards, where they would have no effect.
-fn refuse_shard_keys(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<(), SettingsError> {
+fn reject_shard_keys(raw: &RawBridge, at: &str, check: &KeyCheck<'_>) -> Result<(), SettingsError> {
     for (index, rule) in raw.out.iter().enumerate() {
         let set = [("key", rule.key.is_some()), ("masters", rule.masters != Count(1))];
         if let Some((key, _)) = set.into_iter().find(|(_, is_set)| *is_set) {
@@ -143,17 +143,17 @@ fn refuse_shard_keys(raw: &RawBridge, at: &str, check: &Check<'_>) -> Result<(),
 }
 
 /// The levels of a rule's topics that decide about their central broker.
-pub(crate) fn placed_by(raw: &RawOut, at: &str, check: &Check<'_>) -> Result<KeyLevels, SettingsError> {
+pub(crate) fn placed_by(raw: &RawOut, at: &str, check: &KeyCheck<'_>) -> Result<KeyLevels, SettingsError> {
     let key = format!("{at}.key");
     let range = 1..=u64::from(KEY_LEVELS_MAX);
     let level = |level: &u64| check.within(&key, Count(*level), range.clone());
     Ok(match &raw.key {
         None => KeyLevels::All,
-        Some(RawKey::First(levels)) => KeyLevels::First(level(levels)?),
-        Some(RawKey::These(levels)) if levels.len() <= usize::from(KEY_LEVELS_MAX) => {
+        Some(RawKeyLevels::First(levels)) => KeyLevels::First(level(levels)?),
+        Some(RawKeyLevels::These(levels)) if levels.len() <= usize::from(KEY_LEVELS_MAX) => {
             KeyLevels::These(levels.iter().map(level).collect::<Result<_, _>>()?)
         }
-        Some(RawKey::These(_)) => {
+        Some(RawKeyLevels::These(_)) => {
             return check.fail(&key, format!("names more than {KEY_LEVELS_MAX} levels"));
         }
     })
@@ -173,9 +173,9 @@ pub(crate) fn as_one(links: &[LinkConfig]) -> LinkConfig {
 /// Warnings about settings that work but are probably unintended.
 pub fn add_warnings(links: &[LinkConfig], warnings: &mut Vec<String>) {
     let Some(first) = links.first().filter(|link| link.upstream.is_some()) else { return };
-    let mut doubt = |what: String| warnings.push(format!("bridge \"{}\": {what}", first.bridge()));
+    let mut warn = |what: String| warnings.push(format!("bridge \"{}\": {what}", first.bridge()));
     if remote_filters_overlap(first) {
-        doubt(
+        warn(
             "`out` and `in` rules overlap: while one central broker is offline, the messages that another \
              one takes in its place cross the uplink twice and are dropped here; choose prefixes that do \
              not overlap"
@@ -185,7 +185,7 @@ pub fn add_warnings(links: &[LinkConfig], warnings: &mut Vec<String>) {
     for rule in &first.out {
         let filter = remote_filter(rule);
         if is_one_key(rule, &filter) {
-            doubt(format!(
+            warn(format!(
                 "everything of {filter} goes to one central broker, since its key is always the same"
             ));
         }

@@ -6,10 +6,10 @@ use std::io;
 use std::ops::Range;
 use std::sync::PoisonError;
 
-use super::{FRESH_PAGES_MAX, Region};
-use crate::media::space::EachFree;
+use super::{DatabaseRegion, FRESH_PAGES_MAX};
+use crate::media::space::FreeRangeVisitor;
 
-impl Region {
+impl DatabaseRegion {
     /// Punches holes for free pages, as far as `need` more bytes would exceed the file's bound.
     /// `scratch_bytes` is the size of the scratch file. No write may be in progress.
     pub fn make_room(&self, scratch_bytes: u64, need: u64) {
@@ -62,7 +62,7 @@ impl Region {
 
     /// Lets `release` punch out free pages, and syncs if it returns true. `with_older` adds the pages that
     /// only older commits need.
-    fn with_free_pages(&self, with_older: bool, release: impl FnOnce(EachFree<'_>) -> bool) {
+    fn with_free_pages(&self, with_older: bool, release: impl FnOnce(FreeRangeVisitor<'_>) -> bool) {
         if self.check().is_err() {
             return;
         }

@@ -62,13 +62,13 @@ fn put_bits(bits: &mut [u8], at: usize, value: u8) {
 
 /// A parsed set.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Marks<'a> {
+pub(crate) struct TruncatedHashSet<'a> {
     hashes: usize,
     mark_bits: u32,
     bits: &'a [u8],
 }
 
-impl<'a> Marks<'a> {
+impl<'a> TruncatedHashSet<'a> {
     /// Parses a set from the front of `input` and advances it; `None` if the set is malformed.
     pub(crate) fn take(input: &mut &'a [u8], mark_bits: u32) -> Option<Self> {
         let hashes = usize::try_from(take_varint(input)?).ok()?;
@@ -136,7 +136,7 @@ mod tests {
                 put_marks(&mut raw, &hashes, mark_bits);
                 raw.push(9);
                 let mut rest = &*raw;
-                let marks = Marks::take(&mut rest, mark_bits).unwrap();
+                let marks = TruncatedHashSet::take(&mut rest, mark_bits).unwrap();
                 assert_eq!(rest, [9]);
                 assert!(hashes.iter().all(|hash| marks.may_have(*hash)), "{count} hashes, {mark_bits} bits");
                 wrong += (0..100).filter(|_| marks.may_have(random.number())).count();
@@ -152,16 +152,16 @@ mod tests {
         let mut raw = vec![];
         put_marks(&mut raw, &set(&mut random, 200), 8);
         for cut in 0..raw.len() {
-            assert!(Marks::take(&mut &raw[..cut], 8).is_none());
+            assert!(TruncatedHashSet::take(&mut &raw[..cut], 8).is_none());
         }
-        assert!(Marks::take(&mut &raw[..], 9).is_none());
+        assert!(TruncatedHashSet::take(&mut &raw[..], 9).is_none());
         let mut endless = vec![];
         put_varint(&mut endless, u64::MAX);
-        assert!(Marks::take(&mut &endless[..], 8).is_none());
+        assert!(TruncatedHashSet::take(&mut &endless[..], 8).is_none());
         for _ in 0..1000 {
             let at = 2 + random.below(raw.len() as u64 - 2) as usize;
             raw[at] ^= 1 << random.below(8);
-            let marks = Marks::take(&mut &raw[..], 8).unwrap();
+            let marks = TruncatedHashSet::take(&mut &raw[..], 8).unwrap();
             // Any answer is fine.
             let _ = marks.may_have(random.number());
         }

@@ -14,7 +14,7 @@ use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::{Message, Seq};
 
 use crate::cold::filter;
-use crate::cold::segment::{Index, SegmentKey, split_key};
+use crate::cold::segment::{SegmentIndex, SegmentKey, split_key};
 
 /// This many bytes of filters are worth a write.
 const WORTH_BYTES: usize = 32 << 10;
@@ -38,7 +38,7 @@ impl PendingFilter {
     pub fn make(
         indexed: &IndexedHeaders,
         key: &SegmentKey,
-        index: &Index,
+        index: &SegmentIndex,
         messages: &[&Message],
     ) -> Option<Self> {
         let filter = filter::build(indexed, split_key(key).1, index.last, messages)?;

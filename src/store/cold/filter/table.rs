@@ -7,17 +7,17 @@ use tidegate_model::Message;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 
 use super::pending::{LentFilters, PendingFilter, PendingFilters};
-use super::{ALL, Buckets, Filter};
-use crate::cold::read::{ColdQuery, Tables as ReadTables};
+use super::{ALL, BucketMask, SegmentFilter};
+use crate::cold::read::{ColdQuery, ReadTables};
 use crate::cold::redb_error;
-use crate::cold::segment::{Index, SegmentKey, split_key};
-use crate::cold::write::{Tables, Written};
+use crate::cold::segment::{SegmentIndex, SegmentKey, split_key};
+use crate::cold::write::{CheckpointResult, WriteTables};
 use crate::error::StoreError;
 
 /// The part of a segment that a query has to read.
-pub struct SegmentQuery {
+pub struct SegmentReadPlan {
     /// The buckets to read; 0: none.
-    pub buckets: Buckets,
+    pub buckets: BucketMask,
     /// Whether to build a new filter, because it would be more selective.
     pub needs_filter: bool,
 }
@@ -28,35 +28,37 @@ pub fn wanted(
     pending: &PendingFilters,
     query: &ColdQuery,
     key: &SegmentKey,
-    index: &Index,
-) -> Result<SegmentQuery, StoreError> {
-    let Some(probe) = &query.probe else { return Ok(SegmentQuery { buckets: ALL, needs_filter: false }) };
+    index: &SegmentIndex,
+) -> Result<SegmentReadPlan, StoreError> {
+    let Some(condition) = &query.skip_condition else {
+        return Ok(SegmentReadPlan { buckets: ALL, needs_filter: false });
+    };
     let pending = pending.find(key);
     let stored = match &tables.filter {
         Some(table) if pending.is_none() => table.get(key).map_err(redb_error("read"))?,
         _ => None,
     };
     let raw = pending.as_deref().or_else(|| stored.as_ref().map(|raw| raw.value()));
-    let filter = raw.and_then(|raw| Filter::read(raw, split_key(key).1, index));
+    let filter = raw.and_then(|raw| SegmentFilter::read(raw, split_key(key).1, index));
     let Some(filter) = filter else {
-        return Ok(SegmentQuery { buckets: ALL, needs_filter: query.indexed.is_some() });
+        return Ok(SegmentReadPlan { buckets: ALL, needs_filter: query.indexed.is_some() });
     };
     let is_indexed =
         |name: &str| query.indexed.as_ref().is_some_and(|indexed| indexed.names().any(|n| n == name));
-    let needs_filter = !filter.knows(probe) && probe.names().all(is_indexed);
-    Ok(SegmentQuery { buckets: filter.buckets(probe), needs_filter })
+    let needs_filter = !filter.knows(condition) && condition.names().all(is_indexed);
+    Ok(SegmentReadPlan { buckets: filter.buckets(condition), needs_filter })
 }
 
-impl Tables<'_> {
+impl WriteTables<'_> {
     /// Makes the filter of a new segment, if it is worth one.
     pub(crate) fn make_filter(
         &mut self,
         indexed: &IndexedHeaders,
         key: &SegmentKey,
-        index: &Index,
+        index: &SegmentIndex,
         messages: &[&Message],
     ) {
-        self.made.extend(PendingFilter::make(indexed, key, index, messages));
+        self.new_filters.extend(PendingFilter::make(indexed, key, index, messages));
     }
 
     /// Writes the filters that are due, including this checkpoint's. After the commit the caller removes them
@@ -65,9 +67,9 @@ impl Tables<'_> {
         &mut self,
         pending: &LentFilters<'_>,
         is_last: bool,
-        written: &mut Written,
+        written: &mut CheckpointResult,
     ) -> Result<Vec<PendingFilter>, StoreError> {
-        let due = pending.join(std::mem::take(&mut self.made), is_last);
+        let due = pending.join(std::mem::take(&mut self.new_filters), is_last);
         let mut rest = Vec::with_capacity(due.len());
         for filter in &due {
             if self.has_segment_of(filter)? {
@@ -85,7 +87,7 @@ impl Tables<'_> {
     /// Whether the filter's segment still exists, unchanged since the filter was built.
     fn has_segment_of(&self, pending: &PendingFilter) -> Result<bool, StoreError> {
         let index = self.index.get(&pending.key).map_err(redb_error("read"))?;
-        let index = index.and_then(|raw| Index::decode(raw.value()));
+        let index = index.and_then(|raw| SegmentIndex::decode(raw.value()));
         Ok(index.is_some_and(|index| index.last == pending.last && index.count == pending.count))
     }
 

@@ -4,9 +4,9 @@ use tidegate_model::Capacity;
 
 use super::Writer;
 use crate::counters::set;
-use crate::engine::checkpoint::Outcome;
-use crate::hot::{Hot, Packing, Snapshot};
-use crate::wal::Point;
+use crate::engine::checkpoint::CheckpointOutcome;
+use crate::hot::{CheckpointSnapshot, HotTier, RepackGoal};
+use crate::wal::WalPoint;
 
 /// A checkpoint stays this far behind the head (or an eighth of the WAL): what is settled quickly never gets
 /// to redb.
@@ -23,7 +23,7 @@ const IDLE_DEAD_BYTES: u64 = 1 << 20;
 
 /// Why a checkpoint is to be taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum CheckpointCause {
     /// A routine check, which starts a checkpoint only if a threshold is reached.
     Threshold,
     /// The store is idle, so lower thresholds apply.
@@ -36,7 +36,7 @@ pub enum Cause {
 
 impl Writer {
     /// Takes a snapshot if `cause` calls for one, nothing is staged and no checkpoint is in progress.
-    pub(crate) fn start_checkpoint(&mut self, cause: Cause) -> Option<Snapshot> {
+    pub(crate) fn start_checkpoint(&mut self, cause: CheckpointCause) -> Option<CheckpointSnapshot> {
         if self.is_checkpointing || self.staged.is_some() {
             return None;
         }
@@ -48,8 +48,8 @@ impl Writer {
             self.snapshot_unlogged()?
         } else {
             let mut hot = self.shared.hot();
-            let (point, packing) = self.checkpoint_point(&hot, cause)?;
-            hot.snapshot(point, packing)
+            let (point, repacking) = self.checkpoint_point(&hot, cause)?;
+            hot.snapshot(point, repacking)
         };
 
         debug_assert!(
@@ -57,24 +57,28 @@ impl Writer {
             "a checkpoint stands inside the WAL"
         );
         debug_assert!(
-            snapshot.packing.is_none() || snapshot.point.lsn == self.wal.head(),
+            snapshot.repacking.is_none() || snapshot.point.lsn == self.wal.head(),
             "a checkpoint that repacks stands at the WAL's head, so that no settlement is replayed"
         );
         self.is_checkpointing = true;
-        self.is_repacking = snapshot.packing.is_some();
-        Some(Snapshot { is_last: cause == Cause::Close, ..snapshot })
+        self.is_repacking = snapshot.repacking.is_some();
+        Some(CheckpointSnapshot { is_last: cause == CheckpointCause::Close, ..snapshot })
     }
 
-    fn checkpoint_point(&self, hot: &Hot, cause: Cause) -> Option<(Point, Option<Packing>)> {
+    fn checkpoint_point(
+        &self,
+        hot: &HotTier,
+        cause: CheckpointCause,
+    ) -> Option<(WalPoint, Option<RepackGoal>)> {
         let sweep = self.is_worth_a_sweep(hot, cause);
-        if let Some(packing) = self.packing(hot, cause, sweep) {
-            return Some((self.wal.head_point(), Some(packing)));
+        if let Some(repacking) = self.repacking(hot, cause, sweep) {
+            return Some((self.wal.head_point(), Some(repacking)));
         }
         let advance = match cause {
-            Cause::Threshold => self.wal_threshold_reached(hot),
-            Cause::Idle => self.shared.pending_filters.has_read(),
-            Cause::Room(_) => true,
-            Cause::Close => {
+            CheckpointCause::Threshold => self.wal_threshold_reached(hot),
+            CheckpointCause::Idle => self.shared.pending_filters.has_read(),
+            CheckpointCause::Room(_) => true,
+            CheckpointCause::Close => {
                 hot.has_changes() || self.wal.used() > 0 || !self.shared.pending_filters.is_empty()
             }
         };
@@ -82,25 +86,26 @@ impl Writer {
             return None;
         }
         let point = self.choose_point(hot, cause);
-        let has_more = sweep || cause == Cause::Close || self.shared.pending_filters.has_read();
+        let has_more = sweep || cause == CheckpointCause::Close || self.shared.pending_filters.has_read();
         (has_more || point.lsn > self.wal.tail()).then_some((point, None))
     }
 
     /// Whether removing settled segments is worth a checkpoint. The less room there is, the lower the
     /// threshold.
-    fn is_worth_a_sweep(&self, hot: &Hot, cause: Cause) -> bool {
+    fn is_worth_a_sweep(&self, hot: &HotTier, cause: CheckpointCause) -> bool {
         let room_report = &self.shared.room_report;
-        if cause == Cause::Idle && room_report.is_tight() && self.may_gain_room(hot) {
+        if cause == CheckpointCause::Idle && room_report.is_tight() && self.may_gain_room(hot) {
             return true;
         }
-        let dead_min = if cause == Cause::Threshold { DEAD_BYTES } else { IDLE_DEAD_BYTES };
+        let dead_min = if cause == CheckpointCause::Threshold { DEAD_BYTES } else { IDLE_DEAD_BYTES };
         let is_worth = self.sweep_again || hot.dead_bytes >= dead_min.min(room_report.sweep_bytes());
         is_worth && !(self.sweep_failed && self.is_cold_full())
     }
 
     /// Whether an idle checkpoint may gain any room at all.
-    fn may_gain_room(&self, hot: &Hot) -> bool {
-        let would_repack = hot.leftovers.may_repack() && self.packing(hot, Cause::Idle, true).is_some();
+    fn may_gain_room(&self, hot: &HotTier) -> bool {
+        let would_repack =
+            hot.leftovers.may_repack() && self.repacking(hot, CheckpointCause::Idle, true).is_some();
         would_repack
             || hot.has_removals()
             || self.shared.cold.region().space().is_stale()
@@ -109,25 +114,26 @@ impl Writer {
 
     /// How much to repack, if there are too many settled runs or an idle store can gain space. Repacking
     /// first needs space, so a full disk postpones it.
-    pub(super) fn packing(&self, hot: &Hot, cause: Cause, sweep: bool) -> Option<Packing> {
+    pub(super) fn repacking(&self, hot: &HotTier, cause: CheckpointCause, sweep: bool) -> Option<RepackGoal> {
         if self.shared.capacity() == Capacity::Full {
             return None;
         }
-        let crowded =
-            hot.needs_repack().then(|| Packing { excess: hot.sums.runs - hot.runs_max / 2, full_too: true });
+        let crowded = hot
+            .needs_repack()
+            .then(|| RepackGoal { excess: hot.sums.runs - hot.runs_max / 2, full_too: true });
         match cause {
-            Cause::Threshold => crowded,
+            CheckpointCause::Threshold => crowded,
             // Repack for a waiting batch only once, because repacking may not help.
-            Cause::Room(_) if hot.needs_repack_first() && !self.is_repacking => crowded,
-            Cause::Idle if sweep && hot.sums.runs > 0 => {
-                Some(Packing { excess: hot.sums.runs, full_too: false })
+            CheckpointCause::Room(_) if hot.needs_repack_first() && !self.is_repacking => crowded,
+            CheckpointCause::Idle if sweep && hot.sums.runs > 0 => {
+                Some(RepackGoal { excess: hot.sums.runs, full_too: false })
             }
             _ => None,
         }
     }
 
     /// Whether the limits on memory or on the ballast require moving everything to the cold tier.
-    fn must_empty_wal(&self, hot: &Hot) -> bool {
+    fn must_empty_wal(&self, hot: &HotTier) -> bool {
         self.overhead(hot) >= self.wal.size() / 2 || self.are_rows_full(hot) || self.outgrows_ballast(hot)
     }
 
@@ -135,7 +141,7 @@ impl Writer {
         LAG_BYTES.min(self.wal.size() / 8)
     }
 
-    fn wal_threshold_reached(&self, hot: &Hot) -> bool {
+    fn wal_threshold_reached(&self, hot: &HotTier) -> bool {
         let worth_bytes = self.lag() + CHECKPOINT_BYTES.min(self.wal.size() / 8);
         let is_half_full = self.wal.used() >= self.wal.size() / 2;
         let has_backlog = self.wal.used() >= worth_bytes && hot.sums.live_bytes >= worth_bytes;
@@ -143,16 +149,16 @@ impl Writer {
     }
 
     /// Chooses the checkpoint's position: the usual lag behind the head, or closer if room is needed.
-    fn choose_point(&self, hot: &Hot, cause: Cause) -> Point {
+    fn choose_point(&self, hot: &HotTier, cause: CheckpointCause) -> WalPoint {
         let tail = self.wal.tail();
         let target = self.wal.head().saturating_sub(self.lag());
         let usual = self.wal.point_at_or_before(target).filter(|p| p.lsn >= tail);
         let usual = usual.unwrap_or_else(|| self.wal.point_at_or_after(tail));
         let point = match cause {
             _ if self.must_empty_wal(hot) => self.wal.head_point(),
-            Cause::Threshold | Cause::Idle => usual,
-            Cause::Close => self.wal.head_point(),
-            Cause::Room(need) => {
+            CheckpointCause::Threshold | CheckpointCause::Idle => usual,
+            CheckpointCause::Close => self.wal.head_point(),
+            CheckpointCause::Room(need) => {
                 let end = self.wal.head() + need + self.wal.reserve();
                 let least = self.wal.point_at_or_after(end.saturating_sub(self.wal.size()));
                 if least.lsn > usual.lsn { least } else { usual }
@@ -167,21 +173,21 @@ impl Writer {
     }
 
     /// Whether messages must stay in the WAL, because the cold tier has no room for them.
-    fn keeps_messages_in_wal(&self, cause: Cause) -> bool {
+    fn keeps_messages_in_wal(&self, cause: CheckpointCause) -> bool {
         // Risk a full store's last blocks only if somebody waits for the checkpoint. It needs them to delete
         // messages, and each failed checkpoint loses blocks to a program that keeps the disk full.
-        let is_awaited = matches!(cause, Cause::Room(_) | Cause::Close);
+        let is_awaited = matches!(cause, CheckpointCause::Room(_) | CheckpointCause::Close);
         let has_last_blocks =
             self.shared.capacity() == Capacity::Full && self.shared.cold.region().space().was_nearly_full();
         self.is_cold_full() || (has_last_blocks && !is_awaited)
     }
 
     /// Applies the outcome of the running checkpoint, and frees the WAL up to its position if it succeeded.
-    pub(crate) fn end_checkpoint(&mut self, outcome: Outcome) {
+    pub(crate) fn end_checkpoint(&mut self, outcome: CheckpointOutcome) {
         debug_assert!(self.is_checkpointing, "only a checkpoint that was started has an outcome");
         self.is_checkpointing = false;
         match outcome {
-            Outcome::Done { point, again } => {
+            CheckpointOutcome::Done { point, again } => {
                 self.wal.release(point.lsn);
                 self.sweep_again = again;
                 self.cold_full = self.is_cold_full() && !self.shared.wal_fits();
@@ -189,11 +195,11 @@ impl Writer {
                 // Keep the flag only if the repacking itself fell short: runs that later batches added do not count.
                 self.is_repacking &= self.shared.hot().has_repack_fallen_short;
             }
-            Outcome::NoSpace => {
+            CheckpointOutcome::NoSpace => {
                 self.sweep_failed = self.cold_full;
                 self.cold_full = true;
                 if let Some(unlogged) = &mut self.unlogged {
-                    unlogged.note_no_space();
+                    unlogged.record_no_space();
                 }
             }
         }

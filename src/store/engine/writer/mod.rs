@@ -12,28 +12,28 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use hashbrown::HashSet;
-use tidegate_model::storage::{Batch, BatchId, Committed, Op};
+use tidegate_model::storage::{Batch, BatchId, CommitReceipt, Op};
 use tidegate_model::{Capacity, QueueId};
 
 use crate::backlogs::Backlogs;
 use crate::counters::{add, set};
 use crate::error::StoreError;
-use crate::hot::Hot;
+use crate::hot::HotTier;
 use crate::media::layout::BLOCK_BYTES;
-use crate::state::Shared;
+use crate::state::SharedState;
 use crate::state::scratch_write::write_scratch;
 use crate::wal::Wal;
 use crate::wal::frame::Frame;
-use crate::wal::record::Encoder;
-pub use checkpoints::Cause;
-use unlogged::Unlogged;
+use crate::wal::record::RecordEncoder;
+pub use checkpoints::CheckpointCause;
+use unlogged::UnloggedBatch;
 
 /// The largest record that several batches may share.
 const GROUP_BYTES_MAX: u64 = 1 << 20;
 
 /// The padding that the WAL's messages will need in redb's pages is limited to the WAL's size divided by this
 /// number.
-const PADDING_PART: u64 = 4;
+const PADDING_DIVISOR: u64 = 4;
 
 /// Approximate memory of a message in the WAL for each of its queues: its entry, and a second one during a
 /// checkpoint.
@@ -55,11 +55,11 @@ const RECORD_BYTES_MIN: u64 = 32;
 const SCRATCH_CHECK_BYTES: u64 = 16 << 20;
 
 /// Room is reported again when the space in use has changed by the WAL's size divided by this number.
-const ROOM_REPORT_PART: u64 = 32;
+const ROOM_REPORT_DIVISOR: u64 = 32;
 
 /// The result of staging a batch.
 #[derive(Debug)]
-pub enum Staged {
+pub enum StageOutcome {
     /// The batch is part of the next record.
     Taken,
     /// The batch does not fit beside the staged ones: flush, then stage it again.
@@ -71,10 +71,10 @@ pub enum Staged {
 
 /// The writer of one store.
 pub struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     backlogs: Arc<Backlogs>,
     wal: Wal,
-    encoder: Encoder,
+    encoder: RecordEncoder,
     /// Queues that go to the scratch file instead of the WAL.
     scratch: HashSet<QueueId>,
     /// Total size of the messages that are staged for scratch queues.
@@ -83,7 +83,7 @@ pub struct Writer {
     /// Size of the scratch file when the disk's room was last looked at.
     scratch_seen: u64,
     staged: Option<BatchId>,
-    unlogged: Option<Unlogged>,
+    unlogged: Option<UnloggedBatch>,
     batches: u64,
     is_checkpointing: bool,
     /// Whether the running checkpoint repacks segments, or the last one has tried that and left too many runs.
@@ -108,7 +108,7 @@ pub struct Writer {
 
 impl Writer {
     /// Creates the writer for a WAL that recovery has replayed.
-    pub fn new(shared: Arc<Shared>, backlogs: Arc<Backlogs>, wal: Wal) -> Self {
+    pub fn new(shared: Arc<SharedState>, backlogs: Arc<Backlogs>, wal: Wal) -> Self {
         set(&shared.counters.ring_size_bytes, wal.size());
         set(&shared.counters.ring_used_bytes, wal.used());
         shared.head.store(wal.head(), Ordering::Release);
@@ -116,7 +116,7 @@ impl Writer {
             shared,
             backlogs,
             wal,
-            encoder: Encoder::default(),
+            encoder: RecordEncoder::default(),
             scratch: HashSet::new(),
             scratch_bytes: 0,
             scratch_frame: Frame::default(),
@@ -179,7 +179,7 @@ impl Writer {
 
     /// Fault injection: frees WAL space before the checkpoint is durable.
     #[cfg(any(test, feature = "simulation"))]
-    pub fn release_early(&mut self, point: crate::wal::Point) {
+    pub fn release_early(&mut self, point: crate::wal::WalPoint) {
         self.wal.release(point.lsn);
     }
 
@@ -187,18 +187,18 @@ impl Writer {
     ///
     /// # Errors
     /// The batch contradicts the state: the store must stop.
-    pub fn stage(&mut self, batch: Batch) -> Result<Staged, StoreError> {
-        if self.has_unlogged() || (self.needed_repack_first && self.waits_for_packing(&self.shared.hot())) {
+    pub fn stage(&mut self, batch: Batch) -> Result<StageOutcome, StoreError> {
+        if self.has_unlogged() || (self.needed_repack_first && self.waits_for_repacking(&self.shared.hot())) {
             let waits = self.staged.is_none();
-            return Ok(if waits { Staged::NoRoom(batch, 0) } else { Staged::FlushFirst(batch) });
+            return Ok(if waits { StageOutcome::NoRoom(batch, 0) } else { StageOutcome::FlushFirst(batch) });
         }
 
         let was_empty = self.encoder.is_empty();
         let mark = self.encoder.mark();
-        let new_scratch_bytes = self.note_scratch_queues(&batch);
+        let new_scratch_bytes = self.record_scratch_queues(&batch);
         let has_staged_scratch = self.staged.is_some() && self.scratch_bytes > 0;
         if has_staged_scratch && self.scratch_bytes + new_scratch_bytes > GROUP_BYTES_MAX {
-            return Ok(Staged::FlushFirst(batch));
+            return Ok(StageOutcome::FlushFirst(batch));
         }
 
         // Encode the batch to learn its size. If it does not fit, it is removed from the record again.
@@ -212,12 +212,12 @@ impl Writer {
         let no_room = !self.has_room(record_bytes);
         if !was_empty && (no_room || record_bytes > self.group_bytes_max()) {
             self.encoder.rewind(mark);
-            return Ok(Staged::FlushFirst(batch));
+            return Ok(StageOutcome::FlushFirst(batch));
         }
         if no_room {
             self.encoder.clear();
             add(&self.shared.counters.ring_waits, 1);
-            return Ok(Staged::NoRoom(batch, record_bytes));
+            return Ok(StageOutcome::NoRoom(batch, record_bytes));
         }
 
         let id = batch.id;
@@ -226,18 +226,18 @@ impl Writer {
         if is_unlogged {
             self.begin_unlogged(id, encoded_bytes);
         }
-        Ok(Staged::Taken)
+        Ok(StageOutcome::Taken)
     }
 
     /// Whether there are too many settled runs, and the running or next checkpoint repacks their segments.
-    fn waits_for_packing(&self, hot: &Hot) -> bool {
+    fn waits_for_repacking(&self, hot: &HotTier) -> bool {
         if !hot.needs_repack_first() {
             return false;
         }
         if self.is_repacking {
             self.is_checkpointing
         } else {
-            self.packing(hot, Cause::Room(0), false).is_some()
+            self.repacking(hot, CheckpointCause::Room(0), false).is_some()
         }
     }
 
@@ -257,7 +257,7 @@ impl Writer {
 
     /// Records the scratch queues that `batch` creates. Returns the bytes that it enqueues to any scratch
     /// queue.
-    fn note_scratch_queues(&mut self, batch: &Batch) -> u64 {
+    fn record_scratch_queues(&mut self, batch: &Batch) -> u64 {
         let mut bytes = 0;
         for op in &batch.ops {
             match op {
@@ -315,7 +315,7 @@ impl Writer {
     ///
     /// # Errors
     /// The write has failed, or the disk has no room for an unlogged batch: the store must stop.
-    pub fn flush(&mut self) -> Result<Option<Committed>, StoreError> {
+    pub fn flush(&mut self) -> Result<Option<CommitReceipt>, StoreError> {
         let Some(through) = self.staged else { return self.end_unlogged() };
         let counters = self.shared.counters.clone();
 
@@ -345,13 +345,13 @@ impl Writer {
         set(&counters.ring_used_bytes, self.wal.used());
 
         let has_room_changed =
-            self.coming_bytes.abs_diff(self.reported_coming_bytes) >= self.wal.size() / ROOM_REPORT_PART;
+            self.coming_bytes.abs_diff(self.reported_coming_bytes) >= self.wal.size() / ROOM_REPORT_DIVISOR;
         if std::mem::take(&mut self.scratch_changed) || has_room_changed {
             self.reported_coming_bytes = self.coming_bytes;
             self.backlogs.report_room(&self.shared);
         }
 
-        Ok((!self.has_unlogged()).then(|| Committed::through_batch(through)))
+        Ok((!self.has_unlogged()).then(|| CommitReceipt::through_batch(through)))
     }
 
     /// Writes the messages that wait for the scratch file. On a full disk they stay in memory, and the store
@@ -369,7 +369,7 @@ impl Writer {
         }
         let bytes = self.shared.scratch.bytes();
         if !written {
-            self.backlogs.note_no_space(&self.shared);
+            self.backlogs.on_no_space(&self.shared);
         } else if was_stuck || bytes >= self.scratch_seen + SCRATCH_CHECK_BYTES {
             self.backlogs.check_capacity(&self.shared);
             self.scratch_seen = bytes;
@@ -381,7 +381,7 @@ impl Writer {
     /// Bytes of memory that the WAL's messages use in addition to their topics and payloads, which the WAL's
     /// size bounds. Messages that are small, have many properties or are in many queues use more memory than
     /// WAL space.
-    fn overhead(&self, hot: &Hot) -> u64 {
+    fn overhead(&self, hot: &HotTier) -> u64 {
         let places = hot.sums.places as u64;
         // Cap the memory of properties by the WAL's content: the sum counts a message once for each queue.
         let lists = hot.sums.lists_bytes.min(self.wal.used() * LISTS_FACTOR_MAX);
@@ -393,14 +393,14 @@ impl Writer {
     /// Some messages need twice their size in redb's pages. The ballast must cover the messages in the WAL
     /// and those that wait for it. Otherwise the checkpoint fails when another program fills the disk, and
     /// settlements wait behind a batch that never finds room.
-    fn outgrows_ballast(&self, hot: &Hot) -> bool {
+    fn outgrows_ballast(&self, hot: &HotTier) -> bool {
         // Cap the padding by the WAL's content: the sum counts a message once for each queue.
-        hot.sums.padding_bytes.min(self.wal.used()) >= self.wal.size() / PADDING_PART
+        hot.sums.padding_bytes.min(self.wal.used()) >= self.wal.size() / PADDING_DIVISOR
     }
 
     /// Whether the changed rows have reached their memory limit. Small rows use several times as much memory
     /// as WAL space.
-    fn are_rows_full(&self, hot: &Hot) -> bool {
+    fn are_rows_full(&self, hot: &HotTier) -> bool {
         hot.rows.len() as u64 * ROW_BYTES >= self.wal.size() / 2
     }
 }
@@ -425,7 +425,7 @@ impl Tally {
         }
     }
 
-    fn add_to(&self, shared: &Shared) {
+    fn add_to(&self, shared: &SharedState) {
         add(&shared.counters.messages_enqueued, self.enqueued);
         add(&shared.counters.message_bytes_enqueued, self.bytes);
         add(&shared.counters.messages_settled, self.settled);

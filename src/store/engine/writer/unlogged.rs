@@ -10,11 +10,11 @@
 
 use std::sync::atomic::Ordering;
 
-use tidegate_model::storage::{BatchId, Committed};
+use tidegate_model::storage::{BatchId, CommitReceipt};
 
 use super::Writer;
 use crate::error::StoreError;
-use crate::hot::Snapshot;
+use crate::hot::CheckpointSnapshot;
 
 /// The store stops once so many checkpoints have found no room for an unlogged batch. No settlement can pass
 /// the batch to free space, whereas a restart goes on without the batch.
@@ -22,7 +22,7 @@ const FAILURES_MAX: u32 = 3;
 
 /// The batch that waits for its checkpoint.
 #[derive(Debug)]
-pub(super) struct Unlogged {
+pub(super) struct UnloggedBatch {
     batch: BatchId,
     /// Whether a checkpoint has taken the batch. One that was running before has not.
     is_taken: bool,
@@ -30,9 +30,9 @@ pub(super) struct Unlogged {
     failures: u32,
 }
 
-impl Unlogged {
+impl UnloggedBatch {
     /// The running checkpoint has found no room.
-    pub(super) fn note_no_space(&mut self) {
+    pub(super) fn record_no_space(&mut self) {
         self.failures += u32::from(self.is_taken);
     }
 }
@@ -49,7 +49,7 @@ impl Writer {
         self.encoder.clear();
         self.wal.leave_gap();
         self.shared.unlogged_bytes.store(bytes, Ordering::Relaxed);
-        self.unlogged = Some(Unlogged { batch, is_taken: false, failures: 0 });
+        self.unlogged = Some(UnloggedBatch { batch, is_taken: false, failures: 0 });
 
         // Forget that an earlier checkpoint found the disk full: there may be room for this batch now.
         self.retry_after_full();
@@ -57,7 +57,7 @@ impl Writer {
 
     /// The snapshot that commits the unlogged batch. `None`: the last attempt has found no room, and the next
     /// one waits for [`retry_after_full`](Self::retry_after_full).
-    pub(super) fn snapshot_unlogged(&mut self) -> Option<Snapshot> {
+    pub(super) fn snapshot_unlogged(&mut self) -> Option<CheckpointSnapshot> {
         if self.cold_full {
             return None;
         }
@@ -78,8 +78,8 @@ impl Writer {
     ///
     /// # Errors
     /// After [`FAILURES_MAX`] checkpoints without room.
-    pub(super) fn end_unlogged(&mut self) -> Result<Option<Committed>, StoreError> {
-        let Some(Unlogged { batch, failures, .. }) = self.unlogged else { return Ok(None) };
+    pub(super) fn end_unlogged(&mut self) -> Result<Option<CommitReceipt>, StoreError> {
+        let Some(UnloggedBatch { batch, failures, .. }) = self.unlogged else { return Ok(None) };
         if failures >= FAILURES_MAX {
             let bytes = self.shared.unlogged_bytes.load(Ordering::Relaxed);
             return Err(StoreError::NoRoomForBatch { bytes });
@@ -96,6 +96,6 @@ impl Writer {
         self.unlogged = None;
         self.shared.unlogged_bytes.store(0, Ordering::Relaxed);
         self.shared.head.store(self.wal.head(), Ordering::Release);
-        Ok(Some(Committed::through_batch(batch)))
+        Ok(Some(CommitReceipt::through_batch(batch)))
     }
 }

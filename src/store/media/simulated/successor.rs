@@ -8,7 +8,7 @@ use super::{PAGE, SimMedia};
 
 /// The copy that is to replace a file, and the faults of its rename.
 #[derive(Clone, Default)]
-pub(super) struct Succession {
+pub(super) struct PendingReplacement {
     copy: Option<Arc<SimMedia>>,
     /// A copy whose rename has begun, and is not known to be durable.
     renamed: Option<Arc<SimMedia>>,

@@ -8,8 +8,8 @@ use std::time::Duration;
 use tidegate_mqtt::client::{Client, PacketIds};
 use tidegate_mqtt::packet::{Connect, Subscribe, SubscribeFilter, SubscribeOptions};
 use tidegate_mqtt::{
-    DecodeLimits, Decoded, Encode, Packet, PacketId, PublishHeader, Qos, ReasonCode, Version, decode_next,
-    encode_publish_header,
+    DecodeLimits, DecodeOutcome, Encode, Packet, PacketId, PublishHeader, Qos, ReasonCode, Version,
+    decode_next, encode_publish_header,
 };
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -58,7 +58,7 @@ impl Outgoing {
 
     /// Appends what the protocol answers to a packet.
     pub fn answer(&mut self, packet: &Packet<'_>) -> io::Result<()> {
-        self.client.answer(&mut self.bytes, packet).map_err(wrong)
+        self.client.acknowledge(&mut self.bytes, packet).map_err(wrong)
     }
 
     /// Appends PINGREQ.
@@ -188,7 +188,7 @@ impl Link {
         let version = self.out.client.version();
         let mut stop = false;
         while !stop
-            && let Decoded::Packet { packet, consumed } =
+            && let DecodeOutcome::Packet { packet, consumed } =
                 decode_next(version, &self.input[self.taken..], &limits).map_err(wrong)?
         {
             if let Packet::Disconnect(disconnect) = &packet {

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tidegate_model::link::placement::spread;
+use tidegate_model::bridge::placement::spread;
 
 use super::network::{HOSTS, NAMES, address};
 use super::nodes::Broker;

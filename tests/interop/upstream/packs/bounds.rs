@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use flate2::{Compress, Compression, Crc, FlushCompress};
 use tidegate_model::message::MessageId;
-use tidegate_model::pack::{self, Head, Item, PACK_BYTES_MAX, ReadError, Writer};
+use tidegate_model::pack::{self, MessageToPack, PACK_BYTES_MAX, PackHead, ReadError, Writer};
 use tidegate_model::{Qos, Wall};
 
 use super::*;
@@ -23,18 +23,24 @@ const PACKING_BYTES_MAX: u64 = 4 * MIB;
 
 /// The readings with these numbers, as the gateway of `site` would pack them.
 fn pack_of(site: u64, numbers: std::ops::Range<u64>, random: &mut Random) -> Message {
-    let mut writer = Writer::new(&Head {
+    let mut writer = Writer::new(&PackHead {
         queue: "datacenter".into(),
         via: Some(format!("gateway-{site}")),
-        ..Head::default()
+        ..PackHead::default()
     });
     for number in numbers {
         let Message { topic, payload, .. } = reading(number, random);
         let topic = format!("sites/{site}/{topic}");
         let id = Some(MessageId { run: site, number });
         let time = Some(Wall(1_790_000_000_000 + 100 * number));
-        let item =
-            Item { topic: &topic, payload: &payload, qos: Qos::AtLeastOnce, id, time, ..Item::default() };
+        let item = MessageToPack {
+            topic: &topic,
+            payload: &payload,
+            qos: Qos::AtLeastOnce,
+            id,
+            time,
+            ..MessageToPack::default()
+        };
         writer.push(&item).unwrap();
     }
     Message::new(&format!("sites/{site}/pack"), writer.finish(PACK_BYTES_MAX).unwrap().bytes, 1)

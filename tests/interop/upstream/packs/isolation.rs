@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use tidegate_model::message::MessageId;
-use tidegate_model::pack::{self, Head, Item, Outcome, Receipt, Sequence, Writer};
+use tidegate_model::pack::{self, MessageToPack, PackHead, PackSequence, Receipt, ReceiptOutcome, Writer};
 
 use super::*;
 use crate::harness::PATIENCE;
@@ -13,17 +13,17 @@ const BACK: &str = "[[bridge.out]]\nfilter = 'sites/#'\nkeep_qos0 = true\n";
 const SMALL_QUEUE: &str = "[[queue_rule]]\nclient = 'full'\nmessages_max = 1\noverflow = 'reject'\n";
 
 /// A pack of a site with one message. With a `stream` it asks for a receipt.
-fn pack_of(site: u32, number: u64, stream: Option<u64>, item: Item<'_>) -> Message {
-    let sequence = stream.map(|stream| Sequence { stream, number: 0, first: true, last: false });
-    let mut writer = Writer::new(&Head { queue: "dc".into(), sequence, ..Head::default() });
+fn pack_of(site: u32, number: u64, stream: Option<u64>, item: MessageToPack<'_>) -> Message {
+    let sequence = stream.map(|stream| PackSequence { stream, number: 0, first: true, last: false });
+    let mut writer = Writer::new(&PackHead { queue: "dc".into(), sequence, ..PackHead::default() });
     let topic = format!("sites/{site}/{}", item.topic);
     let id = Some(MessageId { run: 1, number });
-    writer.push(&Item { topic: &topic, id, qos: tidegate_model::Qos::AtLeastOnce, ..item }).unwrap();
+    writer.push(&MessageToPack { topic: &topic, id, qos: tidegate_model::Qos::AtLeastOnce, ..item }).unwrap();
     Message::new(&format!("sites/{site}/pack"), writer.finish(pack::PACK_BYTES_MAX).unwrap().bytes, 1)
 }
 
-fn on(topic: &str) -> Item<'_> {
-    Item { topic, payload: b"x", ..Item::default() }
+fn on(topic: &str) -> MessageToPack<'_> {
+    MessageToPack { topic, payload: b"x", ..MessageToPack::default() }
 }
 
 /// An unpacker that has subscribed at Mosquitto, and a client there.
@@ -66,12 +66,12 @@ fn receipts_need_no_out_rule_and_a_full_site_holds_nothing_up() {
         assert_eq!((receipt.topic, receipt.qos), (format!("sites/{site}/pack/receipt"), 0));
         Receipt::decode(&receipt.payload).unwrap().outcome
     };
-    assert_eq!(ask(17, 1), Outcome::Taken(Vec::new()));
+    assert_eq!(ask(17, 1), ReceiptOutcome::Taken(Vec::new()));
     // More than the bridge could hold.
     for number in 2..150 {
-        assert!(matches!(ask(17, number), Outcome::NotNow(_)));
+        assert!(matches!(ask(17, number), ReceiptOutcome::NotNow(_)));
     }
-    assert_eq!(ask(18, 1), Outcome::Taken(Vec::new()));
+    assert_eq!(ask(18, 1), ReceiptOutcome::Taken(Vec::new()));
     await_problem(&unpacker, "sites/17/pack has failed");
     assert!(unpacker.get("/metrics").1.contains("\ntidegate_unpack_failing_sites 1\n"));
     unpacker.await_line(&["sites/17/pack", "is full"]);
@@ -102,7 +102,7 @@ fn values_beyond_the_retained_limit_are_retained_by_mosquitto_and_an_odd_topic_c
     sites.subscribe("sites/+/last", 1).unwrap();
     for number in 1..=5 {
         let topic = format!("value/{number}");
-        sites.publish(&pack_of(17, number, None, Item { retain: true, ..on(&topic) })).unwrap();
+        sites.publish(&pack_of(17, number, None, MessageToPack { retain: true, ..on(&topic) })).unwrap();
     }
     sites.publish(&pack_of(17, 6, None, on("odd\r"))).unwrap();
     sites.publish(&pack_of(18, 1, None, on("last"))).unwrap();

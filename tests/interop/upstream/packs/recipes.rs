@@ -151,7 +151,7 @@ fn the_reader_of_the_manual_reads_what_the_unpacker_reads() {
     let manual = manual(PACK_FORMAT);
     let example = manual.blocks().find(|block| block.language == "json").unwrap().text;
     for bytes in [reader.message().unwrap().payload, VECTOR.to_vec(), gzip(example.as_bytes())] {
-        let row = |entry: pack::Entry| {
+        let row = |entry: pack::UnpackedMessage| {
             json!([entry.topic, entry.payload, entry.id.map(|id| id.to_string()), entry.time.map(|at| at.0)])
         };
         let expected: Vec<_> = pack::read(&bytes).unwrap().entries.into_iter().map(row).collect();

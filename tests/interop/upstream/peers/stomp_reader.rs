@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use tidegate_stomp::client::{Client, Login};
-use tidegate_stomp::{AckMode, Command, DecodeLimits, Decoded, HeartBeat, Version};
+use tidegate_stomp::{AckMode, Command, DecodeLimits, DecodeOutcome, HeartBeat, Version};
 
 use crate::harness::{Deadline, PATIENCE};
 
@@ -41,9 +41,9 @@ pub fn read(address: SocketAddr, destination: &str, count: u64) -> Vec<u64> {
         let mut at = 0;
         loop {
             let (frame, consumed) = match client.receive(&input[at..]).unwrap() {
-                Decoded::Incomplete { .. } => break,
-                Decoded::Gap { consumed } => (None, consumed),
-                Decoded::Frame { frame, consumed } => (Some(frame), consumed),
+                DecodeOutcome::Incomplete { .. } => break,
+                DecodeOutcome::Gap { consumed } => (None, consumed),
+                DecodeOutcome::Frame { frame, consumed } => (Some(frame), consumed),
             };
             at += consumed;
             match frame.map(|frame| (frame.command, frame)) {

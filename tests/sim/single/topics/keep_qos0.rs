@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_broker::links::LinkSession;
+use tidegate_broker::bridges::LinkSessionConfig;
 use tidegate_model::api::SubscribeFilter;
-use tidegate_model::link::keep_qos0::KeepQos0;
+use tidegate_model::bridge::topic_flag::TopicFlagRules;
 use tidegate_model::{Qos, SubscribeOptions};
 
 use super::{CheckResult, Number, Sent, TopicModel};
@@ -29,14 +29,14 @@ impl Kept {
 }
 
 /// The bridge's session, with `keep_qos0`.
-pub fn bridge_session() -> LinkSession {
+pub fn bridge_session() -> LinkSessionConfig {
     let options = SubscribeOptions { qos: Qos::ExactlyOnce, ..SubscribeOptions::default() };
-    LinkSession {
+    LinkSessionConfig {
         client_id: name(BRIDGE).into(),
         filters: vec![SubscribeFilter { filter: BRIDGE_FILTER.into(), options }],
         exclusions: Vec::new(),
         live: None,
-        keep_qos0: KeepQos0::new([(BRIDGE_FILTER, true)]),
+        keep_qos0: TopicFlagRules::new([(BRIDGE_FILTER, true)]),
         best_effort: None,
         sends_ids: false,
         needs_unmetered: false,

@@ -5,7 +5,7 @@ mod durable;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tidegate_model::ConnId;
-use tidegate_stomp::client::{Client, Extra, Login};
+use tidegate_stomp::client::{Client, ExtraHeaders, Login};
 use tidegate_stomp::{AckMode, Command, DecodeLimits, FrameWriter, HeartBeat, Version};
 
 use super::delays::Nacks;
@@ -180,7 +180,7 @@ impl Worker {
     }
 
     /// Sends a frame that asks for a receipt.
-    fn ask(&mut self, request: Request, write: impl FnOnce(&Client, &mut Vec<u8>, Extra<'_>)) {
+    fn ask(&mut self, request: Request, write: impl FnOnce(&Client, &mut Vec<u8>, ExtraHeaders<'_>)) {
         let receipt = self.next();
         self.requests.insert(receipt, request);
         let text = receipt.to_string();

@@ -168,7 +168,7 @@ impl Site {
                 self.arrive(&entry.payload);
             }
         }
-        if let Some(pack::Sequence { stream, number, .. }) = pack.head.sequence {
+        if let Some(pack::PackSequence { stream, number, .. }) = pack.head.sequence {
             let result = if is_taken { r#""taken""# } else { r#""later","reason":"a queue is full""# };
             let payload =
                 format!(r#"{{"stream":{stream},"number":{number},"result":{result}}}"#).into_bytes();

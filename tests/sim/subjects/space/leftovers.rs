@@ -12,11 +12,11 @@
 
 use std::collections::BTreeMap;
 
-use tidegate_broker::links::LinkSession;
+use tidegate_broker::bridges::LinkSessionConfig;
 use tidegate_model::api::SubscribeFilter;
+use tidegate_model::bridge::topic_flag::TopicFlagRules;
 use tidegate_model::limits::{BacklogFile, QueueRule};
-use tidegate_model::link::keep_qos0::KeepQos0;
-use tidegate_model::storage::Room;
+use tidegate_model::storage::MessageSpace;
 use tidegate_model::{
     BrokerConfig, ClientCommand, ClientEvent, ConnId, Delivery, LinkCommand, PublishOutcome, Qos, QueueDef,
     QueueLimits, SessionExpiry, StoreEvent, SubscribeOptions,
@@ -73,7 +73,7 @@ struct Site {
     is_online: bool,
     in_flight: Vec<Delivery>,
     outcome: Option<PublishOutcome>,
-    room: Room,
+    room: MessageSpace,
     /// The percentages in use during the last rounds.
     recent_percents: [u8; 30],
     /// The most that leftovers have held during them.
@@ -164,7 +164,10 @@ impl Site {
     }
 
     fn connect(&mut self) {
-        let old = LinkSession { best_effort: KeepQos0::new([("old", true)]), ..link(BEST_EFFORT, &["old"]) };
+        let old = LinkSessionConfig {
+            best_effort: TopicFlagRules::new([("old", true)]),
+            ..link(BEST_EFFORT, &["old"])
+        };
         self.core.broker.prepare_links(&[link(BRIDGE, &["reading", "denied"]), old], self.core.now);
         self.core.connect(PUBLISHER, "device", SessionExpiry::WithConnection, 20);
         self.core.connect(LINK, BRIDGE, SessionExpiry::Never, 10);
@@ -356,7 +359,7 @@ impl Site {
     /// The fourth property, while another program takes each free block of the disk.
     fn check_rival(&mut self) {
         self.is_online = false;
-        let Room { total, reserve, .. } = self.room;
+        let MessageSpace { total, reserve, .. } = self.room;
         let file = match self.scene.is_on_card {
             true => self.disks.add_card().slot.file().unwrap(),
             false => self.disks.own.clone(),
@@ -377,9 +380,9 @@ impl Site {
     }
 }
 
-fn link(name: &str, filters: &[&str]) -> LinkSession {
+fn link(name: &str, filters: &[&str]) -> LinkSessionConfig {
     let options = SubscribeOptions { qos: Qos::AtLeastOnce, ..SubscribeOptions::default() };
-    LinkSession {
+    LinkSessionConfig {
         client_id: name.into(),
         filters: filters.iter().map(|filter| SubscribeFilter { filter: (*filter).into(), options }).collect(),
         exclusions: Vec::new(),

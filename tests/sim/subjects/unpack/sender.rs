@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use tidegate_model::message::MessageId;
-use tidegate_model::pack::{self, Head, Item, Outcome, Receipt, Sequence, Writer};
+use tidegate_model::pack::{self, MessageToPack, PackHead, PackSequence, Receipt, ReceiptOutcome, Writer};
 use tidegate_model::{ClientCommand, ConnId, LinkCommand, Message, Now, PublishOutcome, Qos};
 
 use crate::kit::core::Core;
@@ -169,8 +169,8 @@ impl Sender {
 
     pub fn handle_receipt(&mut self, message: &Message) {
         let Receipt { stream, number, outcome } = Receipt::decode(message.payload()).unwrap();
-        assert_ne!(outcome, Outcome::StartAgain, "pieces are durable before their receipts");
-        if (stream, number) == self.unconfirmed && outcome == Outcome::Taken(Vec::new()) {
+        assert_ne!(outcome, ReceiptOutcome::StartAgain, "pieces are durable before their receipts");
+        if (stream, number) == self.unconfirmed && outcome == ReceiptOutcome::Taken(Vec::new()) {
             self.acknowledged = self.in_flight.pop_front().expect("a receipt has its pack");
             self.unconfirmed.1 = number + 1;
             self.silent_turns = 0;
@@ -182,13 +182,13 @@ impl Sender {
     fn next_pack(&mut self, random: &mut Random, now: Now) -> ClientCommand {
         let stream = self.unconfirmed.0;
         let number = self.unconfirmed.1 + self.in_flight.len() as u64;
-        let sequence = Sequence { stream, number, first: self.in_flight.is_empty(), last: false };
+        let sequence = PackSequence { stream, number, first: self.in_flight.is_empty(), last: false };
         let sequence = (self.site == RECEIPTS_SITE).then_some(sequence);
-        let head = Head {
+        let head = PackHead {
             queue: "dc".into(),
             via: Some(format!("site-{}", self.site)),
             sequence,
-            ..Head::default()
+            ..PackHead::default()
         };
         let (at, offset) = self.sent;
         let first = &self.queue[at];
@@ -250,8 +250,15 @@ impl Sender {
 }
 
 impl Queued {
-    fn item(&self) -> Item<'_> {
+    fn item(&self) -> MessageToPack<'_> {
         let Self { id, topic, payload, retain } = self;
-        Item { topic, payload, qos: Qos::AtLeastOnce, retain: *retain, id: Some(*id), ..Item::default() }
+        MessageToPack {
+            topic,
+            payload,
+            qos: Qos::AtLeastOnce,
+            retain: *retain,
+            id: Some(*id),
+            ..MessageToPack::default()
+        }
     }
 }

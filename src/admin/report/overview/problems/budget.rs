@@ -6,7 +6,7 @@ use tidegate_model::status::{
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{name, span, volume};
 
-use super::Rank::Blocked;
+use super::HeadlineRank::Blocked;
 use super::{Diagnosis, argument, join};
 use crate::report::overview::Severity::Warn;
 

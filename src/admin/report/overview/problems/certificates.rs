@@ -8,8 +8,8 @@ use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::signing::in_one_line;
 
 use super::Diagnosis;
-use super::Rank::{DevicesLost, FailsLater};
-use crate::report::overview::Facts;
+use super::HeadlineRank::{DevicesLost, FailsLater};
+use crate::report::overview::OverviewFacts;
 use crate::report::overview::Severity::Warn;
 
 /// A certificate, key, CA or CRL file that cannot be loaded.
@@ -40,7 +40,7 @@ pub enum CertificateOwner {
 /// The unusable files, except those that an outage already names as its cause.
 pub(super) fn find<'a>(
     status: &'a Status,
-    facts: &'a Facts,
+    facts: &'a OverviewFacts,
 ) -> impl Iterator<Item = &'a UnusableCertificate> {
     facts.unusable_certificates.iter().filter(|unusable| !unusable.is_cause_of_outage(status))
 }

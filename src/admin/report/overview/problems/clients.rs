@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 use tidegate_model::status::Status;
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, name, some_of, span};
 
-use super::Rank::{ClientsRejected, DevicesLost, Listed};
+use super::HeadlineRank::{ClientsRejected, DevicesLost, Listed};
 use super::{Diagnosis, argument, denials};
 use crate::report::overview::Severity::{Info, Warn};
-use crate::report::overview::{Facts, LimitUsage, RejectedClient, Silent};
-use crate::report::refused::Refused;
+use crate::report::overview::{LimitUsage, OverviewFacts, RejectedClient, SilentDevice};
+use crate::report::rejections::RejectionView;
 
 /// The most rejected clients that are listed as problems.
 const REJECTED_MAX: usize = 8;
@@ -31,7 +31,7 @@ const COMMON_CAUSE: &str = "Check what they share, such as a switch, a power sup
 
 #[derive(Debug)]
 pub(super) enum ClientFault<'a> {
-    Rejected(Rejection<'a>),
+    Rejected(RejectionFault<'a>),
     /// `by_bridge`: a bridge has made dead letters since the start.
     DeadLetters {
         queue: &'a str,
@@ -44,9 +44,9 @@ pub(super) enum ClientFault<'a> {
         count: u64,
         since: u64,
     },
-    Silent(&'a Silent),
-    ManySilent(&'a [Silent]),
-    /// See [`Facts::vanished`]; never empty.
+    Silent(&'a SilentDevice),
+    ManySilent(&'a [SilentDevice]),
+    /// See [`OverviewFacts::vanished`]; never empty.
     Vanished(&'a [(String, u64)]),
     ManySessions(LimitUsage),
     ManySubscriptions,
@@ -54,16 +54,19 @@ pub(super) enum ClientFault<'a> {
 }
 
 #[derive(Debug)]
-pub(super) struct Rejection<'a> {
-    refused: &'a Refused,
-    cause: Cause,
+pub(super) struct RejectionFault<'a> {
+    rejection: &'a RejectionView,
+    cause: RejectionCause,
     code: &'static str,
     /// Whether the client cannot connect at all.
     locks_out: bool,
 }
 
-pub(super) fn find<'a>(status: &Status, facts: &'a Facts) -> impl Iterator<Item = ClientFault<'a>> + use<'a> {
-    let rejected = facts.refused.iter().filter_map(Rejection::of).take(REJECTED_MAX);
+pub(super) fn find<'a>(
+    status: &Status,
+    facts: &'a OverviewFacts,
+) -> impl Iterator<Item = ClientFault<'a>> + use<'a> {
+    let rejected = facts.rejected_clients.iter().filter_map(RejectionFault::of).take(REJECTED_MAX);
     let by_bridge = status.links.iter().any(|link| link.parked > 0);
     let mut last_rejections = status.links.iter().filter_map(|link| link.progress.last_refusal.as_ref());
     let advises_retry = last_rejections.any(denials::is_old_and_final);
@@ -99,12 +102,12 @@ fn is_above_half(usage: LimitUsage) -> bool {
     usage.used > usage.max / 2
 }
 
-impl<'a> Rejection<'a> {
+impl<'a> RejectionFault<'a> {
     /// Classifies a rejection. `None`: it is not a problem of its own (a port scan, a full disk), or the
     /// client has connected since.
-    fn of(RejectedClient { refused, is_here }: &'a RejectedClient) -> Option<Self> {
-        use Cause::*;
-        let cause = Cause::of_code(&refused.cause)?;
+    fn of(RejectedClient { rejection, is_connected }: &'a RejectedClient) -> Option<Self> {
+        use RejectionCause::*;
+        let cause = RejectionCause::of_code(&rejection.cause)?;
         let (code, locks_out) = match cause {
             WrongPassword | UnknownUser | Nobody | Token | Scram | Method => ("login_refused", true),
             TooManyTries | LoginEnded | OtherUser | ClientId | MqttVersion => ("login_refused", true),
@@ -116,32 +119,32 @@ impl<'a> Rejection<'a> {
             TlsLegacy | TlsSigner | TlsVersion => ("tls_failed", true),
             TooLarge | PayloadTooLarge | RetainedTooLarge => ("too_large", false),
             Protocol | StompError | ForeignWildcard | BadPack => ("protocol", false),
-            TopicRefused | FilterRefused | WillRefused => ("protocol", false),
+            TopicRejected | FilterRejected | WillRejected => ("protocol", false),
             PublishDenied | SubscribeDenied | ReadDenied | WillDenied => ("not_allowed", false),
-            Full | Busy => ("too_many", !is_here),
+            Full | Busy => ("too_many", !is_connected),
             RetainedFull | TooManyQueues => ("too_many", false),
             Stalled => ("client_stalled", false),
             _ => return None,
         };
-        if locks_out && *is_here {
+        if locks_out && *is_connected {
             return None;
         }
-        Some(Self { refused, cause, code, locks_out })
+        Some(Self { rejection, cause, code, locks_out })
     }
 
     /// Whether the client keeps trying. One that makes up an ID for each attempt has an entry for each among `all`.
     fn is_repeated(&self, all: &[Self]) -> bool {
-        let own = self.refused;
+        let own = self.rejection;
         let is_alike = |other: &&Self| {
-            let has_same_user = !own.user.is_empty() && other.refused.user == own.user;
-            let is_same_client = has_same_user || other.refused.client == own.client;
-            other.cause == self.cause && other.refused.address == own.address && is_same_client
+            let has_same_user = !own.user.is_empty() && other.rejection.user == own.user;
+            let is_same_client = has_same_user || other.rejection.client == own.client;
+            other.cause == self.cause && other.rejection.address == own.address && is_same_client
         };
-        all.iter().filter(is_alike).map(|other| other.refused.count).sum::<u64>() >= KEEPS_TRYING_COUNT
+        all.iter().filter(is_alike).map(|other| other.rejection.count).sum::<u64>() >= KEEPS_TRYING_COUNT
     }
 
     fn describe(&self, now: u64) -> Diagnosis {
-        let Refused { client, user, address, count, first, last, .. } = self.refused;
+        let RejectionView { client, user, address, count, first, last, .. } = self.rejection;
         let device = [client, user].into_iter().find(|name| !name.is_empty());
         let ago = span(now.saturating_sub(*last) / 1000);
         let times = match count {
@@ -153,17 +156,18 @@ impl<'a> Rejection<'a> {
         };
 
         // The diagnosis gets no headline of its own: `rejections_headline` makes one for all rejections together.
-        let severity = if self.refused.may_be_resolved { Info } else { Warn };
+        let severity = if self.rejection.may_be_resolved { Info } else { Warn };
         let diagnosis = Diagnosis::new(self.code, severity, ClientsRejected, "")
-            .text(&self.refused.text)
-            .remedy(Remedy::from(times).then(self.refused.remedy()))
+            .text(&self.rejection.text)
+            .remedy(Remedy::from(times).then(self.rejection.remedy()))
             .subject(device.or(address.as_ref()).map_or("", String::as_str))
             .count(*count)
             .since(*first);
 
-        let needs_password = matches!(self.cause, Cause::WrongPassword | Cause::UnknownUser);
+        let needs_password =
+            matches!(self.cause, RejectionCause::WrongPassword | RejectionCause::UnknownUser);
         match device {
-            _ if needs_password && !user.is_empty() && !self.refused.may_be_resolved => {
+            _ if needs_password && !user.is_empty() && !self.rejection.may_be_resolved => {
                 diagnosis.button("Set password", "access", user)
             }
             Some(device) => diagnosis.button("Details", "device", device),
@@ -174,7 +178,7 @@ impl<'a> Rejection<'a> {
 
 impl ClientFault<'_> {
     pub(crate) fn describe(&self, now: u64) -> Diagnosis {
-        let silent_since = |device: &Silent| now.saturating_sub(u64::from(device.for_s) * 1000);
+        let silent_since = |device: &SilentDevice| now.saturating_sub(u64::from(device.for_s) * 1000);
         match *self {
             Self::Rejected(ref rejection) => rejection.describe(now),
             Self::DeadLetters { queue, count, by_bridge, advises_retry } => {
@@ -291,30 +295,34 @@ fn forgotten_sessions() -> Remedy {
 
 /// The headline for clients that keep trying to connect, or else for clients whose requests are rejected, and the
 /// latest cause.
-pub(crate) fn rejections_headline(facts: &Facts, now: u64) -> Option<(String, String)> {
-    let recent =
-        facts.refused.iter().filter(|client| now.saturating_sub(client.refused.last) < HEADLINE_MILLIS);
-    let open: Vec<_> = recent.filter_map(Rejection::of).filter(|one| !one.refused.may_be_resolved).collect();
+pub(crate) fn rejections_headline(facts: &OverviewFacts, now: u64) -> Option<(String, String)> {
+    let recent = facts
+        .rejected_clients
+        .iter()
+        .filter(|client| now.saturating_sub(client.rejection.last) < HEADLINE_MILLIS);
+    let open: Vec<_> =
+        recent.filter_map(RejectionFault::of).filter(|one| !one.rejection.may_be_resolved).collect();
     let locked_out: Vec<_> = open.iter().filter(|one| one.locks_out && one.is_repeated(&open)).collect();
     let others = open.iter().filter(|one| !one.locks_out).collect();
 
     let found = if locked_out.is_empty() { others } else { locked_out };
     let latest = found.first()?;
-    let clients: BTreeSet<_> = found.iter().map(|one| (&one.refused.client, &one.refused.address)).collect();
-    let at_least = if facts.refused_more { "At least " } else { "" };
+    let clients: BTreeSet<_> =
+        found.iter().map(|one| (&one.rejection.client, &one.rejection.address)).collect();
+    let at_least = if facts.has_more_rejected { "At least " } else { "" };
     let headline = match clients.len() as u64 {
         count if latest.locks_out => {
             format!("{at_least}{} cannot connect", counted(count, "client", "clients"))
         }
-        _ if latest.cause == Cause::Stalled => "A stalled client was disconnected".to_owned(),
+        _ if latest.cause == RejectionCause::Stalled => "A stalled client was disconnected".to_owned(),
         // Say "cannot retain" and not "rejects": the message may still have been delivered.
-        _ if matches!(latest.cause, Cause::RetainedFull | Cause::RetainedTooLarge) => {
+        _ if matches!(latest.cause, RejectionCause::RetainedFull | RejectionCause::RetainedTooLarge) => {
             "This gateway cannot retain some messages".to_owned()
         }
         1 => "This gateway rejects requests of a client".to_owned(),
         _ => "This gateway rejects requests of several clients".to_owned(),
     };
-    Some((headline, latest.refused.text.clone()))
+    Some((headline, latest.rejection.text.clone()))
 }
 
 /// `a, b, c and 9 more`.
@@ -336,15 +344,19 @@ fn interval(seconds: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::overview::{Watch, problems};
+    use crate::report::overview::{OverviewSampler, problems};
 
     #[test]
     fn many_silent_devices_are_one_problem() {
         let found = |count: u32| {
             let silent =
-                (0..count).map(|n| Silent { client: format!("<b>{n}"), for_s: 7200 + n, every_s: 60 });
-            let facts = Facts { silent: silent.collect(), ..Facts::default() };
-            problems(&Status { uptime_ms: 10_000_000, ..Status::default() }, &facts, &mut Watch::default())
+                (0..count).map(|n| SilentDevice { client: format!("<b>{n}"), for_s: 7200 + n, every_s: 60 });
+            let facts = OverviewFacts { silent: silent.collect(), ..OverviewFacts::default() };
+            problems(
+                &Status { uptime_ms: 10_000_000, ..Status::default() },
+                &facts,
+                &mut OverviewSampler::default(),
+            )
         };
         let many = found(12);
         let one = found(1);

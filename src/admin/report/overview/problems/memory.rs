@@ -6,9 +6,9 @@ use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, name, span};
 
 use super::Diagnosis;
-use super::Rank::{Blocked, Listed, Unreliable};
+use super::HeadlineRank::{Blocked, Listed, Unreliable};
 use crate::report::overview::Severity::{Info, Warn};
-use crate::report::overview::{Facts, LimitUsage, PausedQueue};
+use crate::report::overview::{LimitUsage, OverviewFacts, PausedQueue};
 
 /// Named queues that are paused for this long are a notice.
 const PAUSE_NOTICE: Duration = Duration::from_secs(30);
@@ -19,7 +19,7 @@ const RETAINED_NOTICE_PERCENT: u64 = 50;
 
 #[derive(Debug)]
 pub(super) enum MemoryFault<'a> {
-    /// See [`Facts::unloaded_retained`].
+    /// See [`OverviewFacts::unloaded_retained`].
     RetainedUnloaded(u64),
     /// Retained messages use `percent` of the limit with the configuration key `key`.
     ManyRetained {
@@ -29,7 +29,7 @@ pub(super) enum MemoryFault<'a> {
     QueuesPaused(&'a PausedQueue),
 }
 
-pub(super) fn find(facts: &Facts) -> impl Iterator<Item = MemoryFault<'_>> {
+pub(super) fn find(facts: &OverviewFacts) -> impl Iterator<Item = MemoryFault<'_>> {
     // Report no unloaded retained messages if a limit of 0 has turned retaining off.
     let retains = facts.retained_messages.max > 0 && facts.retained_memory.max > 0;
     let has_unloaded = retains && facts.unloaded_retained > 0;
@@ -103,15 +103,15 @@ mod tests {
     use super::*;
     use crate::report::overview::Severity;
 
-    fn problems(facts: &Facts) -> Vec<(String, Severity)> {
+    fn problems(facts: &OverviewFacts) -> Vec<(String, Severity)> {
         let problems = find(facts).map(|fault| fault.describe().problem);
         problems.map(|problem| (problem.short(), problem.severity)).collect()
     }
 
-    fn retaining(messages: u64, bytes: u64) -> Facts {
+    fn retaining(messages: u64, bytes: u64) -> OverviewFacts {
         let retained_messages = LimitUsage { used: messages, max: 10 };
         let retained_memory = LimitUsage { used: bytes, max: 1000 };
-        Facts { retained_messages, retained_memory, ..Facts::default() }
+        OverviewFacts { retained_messages, retained_memory, ..OverviewFacts::default() }
     }
 
     #[test]
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn unloaded_retained_messages_are_a_problem_unless_retaining_is_off() {
-        let mut facts = Facts { unloaded_retained: 3, ..retaining(0, 0) };
+        let mut facts = OverviewFacts { unloaded_retained: 3, ..retaining(0, 0) };
         assert_eq!(problems(&facts), [("retained_unloaded".to_owned(), Warn)]);
         facts.retained_messages.max = 0;
         assert_eq!(problems(&facts), []);
@@ -134,7 +134,7 @@ mod tests {
     fn a_pause_of_all_queues_is_first_nothing_then_a_notice_and_then_a_warning() {
         for (seconds, expected) in [(29, None), (30, Some(Info)), (600, Some(Warn))] {
             let paused = PausedQueue { queue: "requests".to_owned(), time: Duration::from_secs(seconds) };
-            let facts = Facts { paused_queue: Some(paused), ..Facts::default() };
+            let facts = OverviewFacts { paused_queue: Some(paused), ..OverviewFacts::default() };
             assert_eq!(problems(&facts).pop().map(|(_, severity)| severity), expected);
         }
     }

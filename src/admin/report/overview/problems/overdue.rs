@@ -1,17 +1,17 @@
 //! The problem of expected devices that have not published in time.
 
-use tidegate_model::status::Overdue;
+use tidegate_model::status::OverdueDevices;
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, some_of};
 
-use super::Rank::DevicesOverdue;
+use super::HeadlineRank::DevicesOverdue;
 use super::{Diagnosis, argument};
 use crate::report::overview::Severity::Warn;
 
 const CODE: &str = "devices_overdue";
 
 /// Describes `overdue`, which has at least one device.
-pub(super) fn describe(overdue: &Overdue, now: u64) -> Diagnosis {
+pub(super) fn describe(overdue: &OverdueDevices, now: u64) -> Diagnosis {
     debug_assert!(overdue.count > 0, "at least one device is overdue");
     let diagnosis = if let [device] = &overdue.devices[..] {
         let why = format!("tidegate why {}", argument(&device.name, "NAME"));

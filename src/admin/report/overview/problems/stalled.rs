@@ -4,7 +4,7 @@ use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, messages};
 
 use super::Diagnosis;
-use super::Rank::{DataAtRisk, Unreliable};
+use super::HeadlineRank::{DataAtRisk, Unreliable};
 use crate::report::overview::Problem;
 use crate::report::overview::Severity::{Bad, Warn};
 
@@ -20,7 +20,7 @@ pub struct StalledSession {
     /// The session's name, sanitized for display.
     pub name: String,
     /// The session's name, quoted for a shell; `None` for a shared subscription.
-    pub word: Option<String>,
+    pub shell_word: Option<String>,
     /// Whether the session's client is connected.
     pub is_connected: bool,
     /// Messages in the session's queue.
@@ -30,7 +30,7 @@ pub struct StalledSession {
     /// Messages that the session has missed or lost; `None`: it still gets and keeps all.
     pub missed: Option<u64>,
     /// What the publishers notice.
-    pub publishers: Publishers,
+    pub publishers: PublisherImpact,
     /// The owners of the other queues that hold the same messages, as text for a person.
     pub shares_with: Option<String>,
     /// Set if the session holds little of the disk, so that deleting it would not help: the number of all stalled
@@ -40,7 +40,7 @@ pub struct StalledSession {
 
 /// What a stalled session means for publishers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Publishers {
+pub enum PublisherImpact {
     /// They are accepted, since the disk has room or leftovers make some.
     #[default]
     Accepted,
@@ -66,7 +66,7 @@ impl StalledSession {
             return Diagnosis::new("session_stalled", Warn, Unreliable, headline).remedy(list);
         }
 
-        let is_grave = self.missed.is_some() && self.publishers != Publishers::Accepted;
+        let is_grave = self.missed.is_some() && self.publishers != PublisherImpact::Accepted;
         let severity = if is_grave { Bad } else { Warn };
         let rank = if self.missed.is_some() { DataAtRisk } else { Unreliable };
         let remedy = match (self.small_among, self.missed) {
@@ -109,12 +109,12 @@ impl StalledSession {
             Some(missed) => sentences.push(format!("It has missed {}.", messages(missed))),
         }
         let publishers = match (self.publishers, self.missed) {
-            (Publishers::Rejected, Some(_)) => {
+            (PublisherImpact::Rejected, Some(_)) => {
                 "Publishers are rejected if their messages have no other recipient."
             }
-            (Publishers::Rejected, None) => "Publishers of its topics are rejected.",
-            (Publishers::Accepted, Some(_)) => "It gets no new ones, and publishers are accepted.",
-            (Publishers::AtRisk, Some(_)) => "It gets no new ones.",
+            (PublisherImpact::Rejected, None) => "Publishers of its topics are rejected.",
+            (PublisherImpact::Accepted, Some(_)) => "It gets no new ones, and publishers are accepted.",
+            (PublisherImpact::AtRisk, Some(_)) => "It gets no new ones.",
             (_, None) => return sentences.join(" "),
         };
         sentences.push(publishers.to_owned());
@@ -122,7 +122,7 @@ impl StalledSession {
     }
 
     fn remedy(&self) -> Remedy {
-        match &self.word {
+        match &self.shell_word {
             Some(word) if self.is_connected => {
                 Remedy::from("Restart that client.").run("For details", format!("tidegate why {word}"))
             }
@@ -139,24 +139,24 @@ impl StalledSession {
 mod tests {
     use super::*;
 
-    fn logger(missed: Option<u64>, publishers: Publishers) -> Problem {
+    fn logger(missed: Option<u64>, publishers: PublisherImpact) -> Problem {
         StalledSession { name: "logger".into(), waiting: 7, missed, publishers, ..StalledSession::default() }
             .problem()
     }
 
     #[test]
     fn a_session_that_misses_messages_is_a_warning_while_publishers_are_accepted() {
-        let problem = logger(Some(3), Publishers::Accepted);
+        let problem = logger(Some(3), PublisherImpact::Accepted);
         assert_eq!(problem.severity, Warn);
         assert!(
             problem.text.contains("missed 3 messages") && problem.text.contains("publishers are accepted")
         );
-        assert_eq!(logger(Some(3), Publishers::AtRisk).severity, Bad);
+        assert_eq!(logger(Some(3), PublisherImpact::AtRisk).severity, Bad);
     }
 
     #[test]
     fn a_session_whose_publishers_are_rejected_is_not_said_to_miss_messages() {
-        let problem = logger(Some(0), Publishers::Rejected);
+        let problem = logger(Some(0), PublisherImpact::Rejected);
         assert_eq!(problem.severity, Bad);
         assert!(
             problem.text.contains("Publishers are rejected") && !problem.text.contains("missed"),

@@ -5,7 +5,7 @@ use tidegate_model::text::counted;
 use tidegate_model::text::remedy::Remedy;
 
 use super::Diagnosis;
-use super::Rank::{Blocked, Listed};
+use super::HeadlineRank::{Blocked, Listed};
 use crate::report::overview::Severity::{Info, Warn};
 use crate::report::unpack::failing;
 

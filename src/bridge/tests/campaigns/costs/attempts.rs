@@ -5,7 +5,7 @@ use super::*;
 /// With a will, so that a login has several modes.
 fn with_will() -> LinkConfig {
     LinkConfig {
-        presence: Some(Presence { online: "online".into(), ..Presence::default() }),
+        presence: Some(PresenceConfig { online: "online".into(), ..PresenceConfig::default() }),
         ..config(100, 0)
     }
 }
@@ -97,7 +97,7 @@ fn an_address_that_rejects_does_not_delay_the_other_one() {
 #[test]
 fn a_primary_that_rejects_is_probed_at_long_intervals_and_soon_after_a_reload() {
     // Separate brokers: each probe is a login.
-    let config = LinkConfig { standbys: Standbys::Others, ..with_standby(config(100, 0)) };
+    let config = LinkConfig { standbys: StandbyKind::OtherShards, ..with_standby(config(100, 0)) };
     let mut site = Site::new(config, &[Answer::Rejects(0x86), Answer::Accepts]);
     site.run(DAY);
     assert!(site.is_up() && (90..110).contains(&site.probes), "{}", site.probes);

@@ -4,7 +4,7 @@
 mod attempts;
 
 use bytes::BytesMut;
-use tidegate_model::api::Note;
+use tidegate_model::api::SavedStateKind;
 use tidegate_model::{
     ClientCommand, ClientEvent, Delivery, DeliveryId, LinkCommand, Message, MessageHead, Mono, Now, Priority,
     Qos, Wall,
@@ -12,13 +12,13 @@ use tidegate_model::{
 
 use super::world::{SECOND, config};
 use crate::config::budget::{BudgetConfig, CONNECTION_BYTES, PING_BYTES};
-use crate::config::standbys::Standbys;
-use crate::config::{AUTO_KEEP_ALIVE_SECS, LinkConfig, Protocol};
-use crate::link::{TcpProgress, Transport, WireBytes};
-use crate::presence::Presence;
-use crate::requests::{Cause, Credentials};
+use crate::config::standbys::StandbyKind;
+use crate::config::{AUTO_KEEP_ALIVE_SECS, LinkConfig, MqttVersion};
+use crate::link::{TcpProgress, TransportCommand, WireBytes};
+use crate::presence::PresenceConfig;
+use crate::requests::{Credentials, DisconnectCause};
 use crate::status::{LinkSnapshot, LinkStage, LinkState};
-use crate::targets::ProbeDepth;
+use crate::targets::HealthCheckDepth;
 use crate::uplink::Uplink;
 
 const MINUTE: u64 = 60 * SECOND;
@@ -182,7 +182,7 @@ impl Site {
             self.is_black_hole = false;
             self.unacked = 0;
             is_busy = true;
-            let Transport::Connect(address) = transport else { continue };
+            let TransportCommand::Connect(address) = transport else { continue };
             self.uplink.link.handle_connecting();
             self.charge(address);
             if self.answers[address] == Answer::Unreachable {
@@ -200,8 +200,8 @@ impl Site {
                 ClientCommand::Sync { tag } | ClientCommand::Link(LinkCommand::Echo { tag }) => {
                     ClientEvent::Synced { tag }
                 }
-                ClientCommand::Link(LinkCommand::Remember { about: Note::Pings, texts }) => {
-                    self.config.noted_pings = texts.iter().map(ToString::to_string).collect();
+                ClientCommand::Link(LinkCommand::SaveState { kind: SavedStateKind::Pings, texts }) => {
+                    self.config.saved_ping_intervals = texts.iter().map(ToString::to_string).collect();
                     continue;
                 }
                 _ => continue,
@@ -209,17 +209,19 @@ impl Site {
             self.uplink.handle_event(priority, event, now).unwrap();
         }
         while self.uplink.link.poll_notice().is_some() {}
-        if let Some(depth) = self.uplink.link.poll_probe(now) {
+        if let Some(depth) = self.uplink.link.poll_health_check(now) {
             is_busy = true;
             self.probes += 1;
             let cause = match self.answers[0] {
                 Answer::Accepts => None,
-                Answer::Rejects(_) => (depth == ProbeDepth::Login).then_some(Cause::LoginRefused),
-                Answer::Closes => (depth == ProbeDepth::Login).then_some(Cause::Unavailable),
-                Answer::Unreachable => Some(Cause::Unreachable),
+                Answer::Rejects(_) => {
+                    (depth == HealthCheckDepth::Login).then_some(DisconnectCause::LoginRejected)
+                }
+                Answer::Closes => (depth == HealthCheckDepth::Login).then_some(DisconnectCause::Unavailable),
+                Answer::Unreachable => Some(DisconnectCause::Unreachable),
             };
             let bytes = self.charge(0);
-            self.uplink.link.handle_probe(cause.map(|cause| (cause, String::new())), bytes, now);
+            self.uplink.link.handle_health_check(cause.map(|cause| (cause, String::new())), bytes, now);
         }
         is_busy | self.carry()
     }
@@ -392,7 +394,7 @@ fn readings_need_no_pings_between_them_and_their_outages_say_nothing_about_a_nat
 
 #[test]
 fn a_central_broker_may_cap_or_reject_a_long_keep_alive() {
-    for (protocol, logins) in [(Protocol::V5, 1), (Protocol::V4, 3)] {
+    for (protocol, logins) in [(MqttVersion::V5, 1), (MqttVersion::V4, 3)] {
         let mut site = Site::new(LinkConfig { protocol, ..auto() }, &[Answer::Accepts]);
         site.keep_alive_max = 300;
         site.run(HOUR);
@@ -403,7 +405,7 @@ fn a_central_broker_may_cap_or_reject_a_long_keep_alive() {
 
 #[test]
 fn a_keep_alive_is_shortened_after_a_lasting_rejection_too_and_grows_back() {
-    let mut site = Site::new(LinkConfig { protocol: Protocol::V4, ..auto() }, &[Answer::Rejects(4)]);
+    let mut site = Site::new(LinkConfig { protocol: MqttVersion::V4, ..auto() }, &[Answer::Rejects(4)]);
     site.keep_alive_max = 300;
     site.run(3 * HOUR);
     site.answers[0] = Answer::Accepts;

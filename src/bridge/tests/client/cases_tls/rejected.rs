@@ -13,7 +13,7 @@ async fn until_long_pause(link: &Running, stage: LinkStage) -> u64 {
 
 /// A central broker that accepts every client with a certificate, and the password `right` or none.
 async fn serve(acceptor: TlsAcceptor) -> u16 {
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let port = upstream.port();
     tokio::spawn(async move {
         // They stay open, so that the bridge reads an alert before any reset.
@@ -22,7 +22,7 @@ async fn serve(acceptor: TlsAcceptor) -> u16 {
         while let Ok((stream, _)) = upstream.listener.accept().await {
             match acceptor.accept(stream).into_fallible().await {
                 Ok(stream) => {
-                    let mut peer = Peer::new(stream, Protocol::V5);
+                    let mut peer = Peer::new(stream, MqttVersion::V5);
                     let is_wrong = peer.expect(1).await.body.ends_with(b"wrong");
                     peer.connack(if is_wrong { 0x86 } else { 0 }, &[], false).await;
                     peers.push(peer);
@@ -56,11 +56,11 @@ async fn a_rejected_certificate_or_password_pauses_the_bridge_until_its_file_cha
         username: Some("gw".into()),
         password_file: Some(ca.file("password")),
         rejected_backoff_millis: 900_000,
-        ..tls_config(Protocol::V5, serve(ca.acceptor("127.0.0.1", true)).await, tls)
+        ..tls_config(MqttVersion::V5, serve(ca.acceptor("127.0.0.1", true)).await, tls)
     });
     let mut failures = until_long_pause(&link, LinkStage::Tls).await;
     let steps: [(&dyn Fn(), _, _); 3] = [
-        (&|| link.status.note_reload(), LinkStage::Tls, "signed by an unknown CA"),
+        (&|| link.status.on_reload(), LinkStage::Tls, "signed by an unknown CA"),
         (&|| replace("ca.pem", &ca.issuer.pem()), LinkStage::Tls, "check `cert_file`"),
         (&|| write_identity(&ca), LinkStage::Login, "(0x86)"),
     ];
@@ -81,7 +81,7 @@ async fn a_second_address_that_is_down_does_not_hide_a_rejected_certificate() {
     let ours = Ca::new();
     let theirs = Ca::new();
     let port = serve(theirs.acceptor("central.invalid", false)).await;
-    let mut config = tls_config(Protocol::V5, port, ours.trust());
+    let mut config = tls_config(MqttVersion::V5, port, ours.trust());
     config.addresses[0].host = "central.invalid".into();
     let lookup: Lookup = Arc::new(|_, port| Ok([1, 2].map(|host| ([127, 0, 0, host], port).into()).to_vec()));
     let link = Running::start_with(config, lookup);

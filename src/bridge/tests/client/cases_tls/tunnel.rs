@@ -6,7 +6,7 @@ use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
 
 use super::proxy::FakeProxy;
 use super::{Ca, tls_config};
-use crate::config::kind::Kind;
+use crate::config::kind::ProtocolKind;
 use crate::config::proxy::{Proxy, ProxyKind};
 use crate::config::{Secret, TlsConfig};
 use crate::status::LinkState;
@@ -17,7 +17,7 @@ const KINDS: [ProxyKind; 2] = [ProxyKind::Http, ProxyKind::Socks5];
 
 /// A name that nobody here can look up.
 fn behind(proxy: Proxy, port: u16) -> LinkConfig {
-    let mut config = config(Protocol::V5, port);
+    let mut config = config(MqttVersion::V5, port);
     config.addresses[0].host = "cloud.example".into();
     config.connect_timeout_millis = 2_000;
     LinkConfig { proxy: Some(proxy), ..config }
@@ -35,7 +35,7 @@ fn no_lookup() -> Lookup {
 #[tokio::test]
 async fn messages_go_through_a_proxy_that_looks_the_name_up() {
     for kind in KINDS {
-        let upstream = Upstream::start(Protocol::V5).await;
+        let upstream = Upstream::start(MqttVersion::V5).await;
         let proxy = FakeProxy::with_password(kind, "s3cret").await;
         let own = Proxy { password: Some(Secret("s3cret".into())), ..proxy.config() };
         let link = Running::start_with(behind(own, upstream.port()), no_lookup());
@@ -55,7 +55,7 @@ async fn a_server_that_speaks_first_may_do_so_in_one_piece_with_the_proxys_answe
     for (kind, opened) in KINDS.into_iter().zip(opened) {
         let proxy = FakeProxy::that_says(kind, [opened, &greeting[..]].concat()).await;
         let out = vec![Rule { is_dotted: true, ..Rule::default() }];
-        let config = LinkConfig { kind: Kind::Nats, out, ..behind(proxy.config(), 4222) };
+        let config = LinkConfig { kind: ProtocolKind::Nats, out, ..behind(proxy.config(), 4222) };
         let link = Running::start_with(patient(config), no_lookup());
         link.until("up", |s| s.state == LinkState::Up).await;
         link.stop().await;
@@ -65,7 +65,7 @@ async fn a_server_that_speaks_first_may_do_so_in_one_piece_with_the_proxys_answe
 #[tokio::test]
 async fn a_refused_login_is_named_and_a_new_password_in_the_file_is_taken_without_a_restart() {
     for kind in KINDS {
-        let upstream = Upstream::start(Protocol::V5).await;
+        let upstream = Upstream::start(MqttVersion::V5).await;
         let proxy = FakeProxy::with_password(kind, "new").await;
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("password");
@@ -87,15 +87,15 @@ async fn a_refused_login_is_named_and_a_new_password_in_the_file_is_taken_withou
 async fn tls_goes_from_end_to_end_through_a_proxy() {
     for kind in KINDS {
         let ca = Ca::new();
-        let upstream = Upstream::start(Protocol::V5).await;
+        let upstream = Upstream::start(MqttVersion::V5).await;
         let acceptor = ca.acceptor("cloud.example", false);
         let proxy = FakeProxy::with_password(kind, "").await;
-        let mut config = tls_config(Protocol::V5, upstream.port(), ca.trust());
+        let mut config = tls_config(MqttVersion::V5, upstream.port(), ca.trust());
         config.addresses[0].host = "cloud.example".into();
         config.proxy = Some(proxy.config());
         let link = Running::start_with(config, no_lookup());
         let (stream, _) = upstream.listener.accept().await.unwrap();
-        let mut peer = Peer::new(acceptor.accept(stream).await.unwrap(), Protocol::V5);
+        let mut peer = Peer::new(acceptor.accept(stream).await.unwrap(), MqttVersion::V5);
         peer.expect(1).await;
         peer.connack(0, &[], false).await;
         link.until("up", |s| s.state == LinkState::Up).await;
@@ -105,7 +105,7 @@ async fn tls_goes_from_end_to_end_through_a_proxy() {
 
 #[tokio::test]
 async fn a_socks5_proxy_that_takes_no_names_gets_the_address() {
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let proxy = FakeProxy::with_password(ProxyKind::Socks5, "").await;
     let mut config = behind(proxy.config(), upstream.port());
     config.addresses[0].host = "far.example".into();
@@ -140,7 +140,7 @@ async fn a_proxy_that_hangs_or_talks_without_end_costs_one_attempt_and_is_named(
 
 #[tokio::test]
 async fn a_proxy_that_is_not_there_is_named() {
-    let port = Upstream::start(Protocol::V5).await.port();
+    let port = Upstream::start(MqttVersion::V5).await.port();
     let proxy = Proxy::parse(&format!("http://127.0.0.1:{port}")).unwrap();
     let link = Running::start(behind(proxy, 9));
     let error = link.until("an error", |s| s.last_error.is_some()).await.last_error.unwrap();
@@ -152,18 +152,18 @@ async fn a_proxy_that_is_not_there_is_named() {
 async fn the_protocol_that_alpn_names_is_asked_for_and_a_refusal_is_explained() {
     let ca = Ca::new();
     for (offered, part) in [("x-amzn-mqtt-ca", None), ("mqtt", Some("the protocol that `alpn` names"))] {
-        let upstream = Upstream::start(Protocol::V5).await;
+        let upstream = Upstream::start(MqttVersion::V5).await;
         let acceptor = ca.acceptor("127.0.0.1", false);
         let mut server = (**acceptor.config()).clone();
         server.alpn_protocols = vec![b"x-amzn-mqtt-ca".to_vec()];
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(server));
         let tls = TlsConfig { alpn: Some(offered.into()), ..ca.trust() };
-        let link = Running::start(tls_config(Protocol::V5, upstream.port(), tls));
+        let link = Running::start(tls_config(MqttVersion::V5, upstream.port(), tls));
         let (stream, _) = upstream.listener.accept().await.unwrap();
         match (acceptor.accept(stream).await, part) {
             (Ok(stream), None) => {
                 assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"x-amzn-mqtt-ca"[..]));
-                Peer::new(stream, Protocol::V5).expect(1).await;
+                Peer::new(stream, MqttVersion::V5).expect(1).await;
             }
             (Err(_), Some(part)) => {
                 let error = link.until("an error", |s| s.last_error.is_some()).await.last_error.unwrap();
@@ -178,7 +178,7 @@ async fn the_protocol_that_alpn_names_is_asked_for_and_a_refusal_is_explained() 
 /// A bridge whose upstream is reached over a WebSocket at this path.
 fn over_websocket(port: u16, path: &str) -> LinkConfig {
     let websockets = vec![Some(path.to_owned())];
-    LinkConfig { websockets, connect_timeout_millis: 2_000, ..config(Protocol::V5, port) }
+    LinkConfig { websockets, connect_timeout_millis: 2_000, ..config(MqttVersion::V5, port) }
 }
 
 /// Carries the frames of another implementation's server to and from a plain connection.
@@ -221,11 +221,11 @@ async fn unframed(stream: tokio::net::TcpStream) -> tokio::io::DuplexStream {
 
 #[tokio::test]
 async fn messages_flow_over_a_websocket() {
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let link = Running::start(over_websocket(upstream.port(), "/mqtt?x=1"));
     link.broker.enqueue_numbers(0..2000);
     let (stream, _) = upstream.listener.accept().await.unwrap();
-    let mut peer = Peer::new(unframed(stream).await, Protocol::V5);
+    let mut peer = Peer::new(unframed(stream).await, MqttVersion::V5);
     peer.expect(1).await;
     peer.connack(0, &[], false).await;
     assert_eq!(peer.serve(2000).await.len(), 2000);
@@ -236,7 +236,7 @@ async fn messages_flow_over_a_websocket() {
 
 #[tokio::test]
 async fn an_upstream_that_speaks_no_websocket_is_explained() {
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let link = Running::start(patient(over_websocket(upstream.port(), "/mqtt")));
     let mut peer = upstream.accept().await;
     tokio::io::AsyncWriteExt::write_all(&mut peer.stream, b"HTTP/1.1 404 Not Found\r\n\r\n").await.unwrap();
@@ -249,10 +249,10 @@ async fn an_upstream_that_speaks_no_websocket_is_explained() {
 
 #[tokio::test]
 async fn a_connection_comes_from_the_chosen_address_and_a_wrong_one_is_named() {
-    let upstream = Upstream::start(Protocol::V5).await;
+    let upstream = Upstream::start(MqttVersion::V5).await;
     let from = |ip: &str| LinkConfig {
         local_address: Some(ip.parse().unwrap()),
-        ..config(Protocol::V5, upstream.port())
+        ..config(MqttVersion::V5, upstream.port())
     };
     let link = Running::start(from("127.0.0.77"));
     let (_stream, peer) = upstream.listener.accept().await.unwrap();
@@ -264,7 +264,7 @@ async fn a_connection_comes_from_the_chosen_address_and_a_wrong_one_is_named() {
         assert!(error.contains(part), "{error}");
         link.stop().await;
     }
-    let config = config(Protocol::V5, upstream.port());
+    let config = config(MqttVersion::V5, upstream.port());
     let link = Running::start(LinkConfig { interface: Some("none-such".into()), ..config });
     let error = link.until("an error", |s| s.last_error.is_some()).await.last_error.unwrap();
     assert!(error.starts_with("interface none-such"), "{error}");

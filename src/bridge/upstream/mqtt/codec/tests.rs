@@ -4,7 +4,7 @@ use tidegate_model::{Message, MessageHead};
 
 use super::*;
 
-fn codec(protocol: Protocol) -> Codec {
+fn codec(protocol: MqttVersion) -> Codec {
     Codec::new(&LinkConfig { client_id: "gw".into(), ..LinkConfig::default() }, protocol)
 }
 
@@ -37,9 +37,9 @@ fn properties_come_back_as_they_went() {
         user: vec![("a".into(), "1".into()), ("a".into(), "2".into())],
     };
     let mut bytes = BytesMut::new();
-    let mut codec = codec(Protocol::V5);
+    let mut codec = codec(MqttVersion::V5);
     codec.publish(&publish(Some(Box::new(own.clone()))), ID, 1024, &mut bytes).unwrap();
-    let Some(Incoming::Publish(back)) = codec.decode(&mut bytes).unwrap() else { panic!("no PUBLISH") };
+    let Some(IncomingPacket::Publish(back)) = codec.decode(&mut bytes).unwrap() else { panic!("no PUBLISH") };
     let mut user = own.user.clone();
     user.push((VIA_PROPERTY.into(), path::mark("gw", "t", "up/t", b"payload").into()));
     assert_eq!(back.properties, Properties { user, ..own });
@@ -51,29 +51,29 @@ fn properties_come_back_as_they_went() {
 #[test]
 fn a_packet_over_the_bound_or_with_an_overlong_text_leaves_the_buffer_untouched() {
     let long = Properties { user: vec![("n".into(), "v".repeat(70_000).into())], ..Properties::default() };
-    for protocol in [Protocol::V4, Protocol::V5] {
+    for protocol in [MqttVersion::V4, MqttVersion::V5] {
         let mut bytes = BytesMut::new();
         assert!(codec(protocol).publish(&publish(None), ID, 10, &mut bytes).is_err());
         assert!(bytes.is_empty());
     }
     let mut bytes = BytesMut::new();
     let message = publish(Some(Box::new(long)));
-    assert!(codec(Protocol::V5).publish(&message, ID, 1 << 20, &mut bytes).is_err());
+    assert!(codec(MqttVersion::V5).publish(&message, ID, 1 << 20, &mut bytes).is_err());
     assert!(bytes.is_empty());
 }
 
 #[test]
 fn acknowledgements_with_any_reason_code_are_read() {
-    let mut codec = codec(Protocol::V5);
+    let mut codec = codec(MqttVersion::V5);
     for (bytes, expected) in [
-        (&[0x40, 2, 0, 7][..], Incoming::PubAck { id: 7, reason: 0 }),
-        (&[0x40, 3, 0, 7, 0xee], Incoming::PubAck { id: 7, reason: 0xee }),
-        (&[0x40, 4, 0, 7, 0x97, 0], Incoming::PubAck { id: 7, reason: 0x97 }),
-        (&[0xe0, 0], Incoming::Disconnect { reason: 0 }),
-        (&[0x62, 2, 0, 9], Incoming::PubRel { id: 9 }),
-        (&[0x50, 2, 0, 9], Incoming::Stray),
-        (&[0xd0, 0], Incoming::Pong),
-        (&[0x90, 5, 0, 1, 0, 1, 0x87], Incoming::SubAck { id: 1, codes: vec![1, 0x87] }),
+        (&[0x40, 2, 0, 7][..], IncomingPacket::PubAck { id: 7, reason: 0 }),
+        (&[0x40, 3, 0, 7, 0xee], IncomingPacket::PubAck { id: 7, reason: 0xee }),
+        (&[0x40, 4, 0, 7, 0x97, 0], IncomingPacket::PubAck { id: 7, reason: 0x97 }),
+        (&[0xe0, 0], IncomingPacket::Disconnect { reason: 0 }),
+        (&[0x62, 2, 0, 9], IncomingPacket::PubRel { id: 9 }),
+        (&[0x50, 2, 0, 9], IncomingPacket::Stray),
+        (&[0xd0, 0], IncomingPacket::Pong),
+        (&[0x90, 5, 0, 1, 0, 1, 0x87], IncomingPacket::SubAck { id: 1, codes: vec![1, 0x87] }),
     ] {
         let mut input = BytesMut::from(bytes);
         assert_eq!(codec.decode(&mut input), Ok(Some(expected)));
@@ -83,7 +83,7 @@ fn acknowledgements_with_any_reason_code_are_read() {
 
 #[test]
 fn cut_packets_wait_and_damaged_ones_are_errors() {
-    for protocol in [Protocol::V4, Protocol::V5] {
+    for protocol in [MqttVersion::V4, MqttVersion::V5] {
         let mut codec = codec(protocol);
         for waiting in
             [&[][..], &[0x40], &[0x40, 2], &[0x40, 2, 0], &[0x30, 0x80], &[0x30, 0xff, 0xff, 0x3f, 1]]
@@ -108,7 +108,7 @@ fn cut_packets_wait_and_damaged_ones_are_errors() {
 #[test]
 fn a_message_that_is_too_large_or_damaged_is_passed_over_and_what_follows_is_read() {
     let pong = [0xd0, 0];
-    for protocol in [Protocol::V4, Protocol::V5] {
+    for protocol in [MqttVersion::V4, MqttVersion::V5] {
         let config = LinkConfig { packet_bytes_max: 50, ..LinkConfig::default() };
         let mut codec = Codec::new(&config, protocol);
         let large = [&[0x32, 200, 1, 0, 1, b'a', 0, 9][..], &[0; 195], &pong].concat();
@@ -124,7 +124,9 @@ fn a_message_that_is_too_large_or_damaged_is_passed_over_and_what_follows_is_rea
                         found.push(packet);
                     }
                 }
-                let [Incoming::Unfit { ack_handle, topic: named, .. }, Incoming::Pong] = &found[..] else {
+                let [IncomingPacket::Unfit { ack_handle, topic: named, .. }, IncomingPacket::Pong] =
+                    &found[..]
+                else {
                     panic!("{protocol:?}, {size}: {found:?}");
                 };
                 assert_eq!((*ack_handle, named.as_str()), (Some(AckHandle(9)), topic));
@@ -136,7 +138,7 @@ fn a_message_that_is_too_large_or_damaged_is_passed_over_and_what_follows_is_rea
 #[test]
 fn random_bytes_never_panic() {
     let mut jitter = tidegate_model::Random(11);
-    for protocol in [Protocol::V4, Protocol::V5] {
+    for protocol in [MqttVersion::V4, MqttVersion::V5] {
         for _ in 0..20_000 {
             let length = jitter.between(0, 40);
             let bytes: Vec<u8> = (0..length).map(|_| jitter.between(0, 255) as u8).collect();
@@ -161,7 +163,7 @@ fn subscription_identifiers_leave_the_payload_and_the_properties_behind_them_who
         let body = [&b"\0\x01t\0\x07"[..], &[properties.len() as u8], &properties, b"open"].concat();
         let mut bytes = BytesMut::from(&[&[0x32, body.len() as u8][..], &body].concat()[..]);
 
-        let Ok(Some(Incoming::Publish(message))) = codec(Protocol::V5).decode(&mut bytes) else {
+        let Ok(Some(IncomingPacket::Publish(message))) = codec(MqttVersion::V5).decode(&mut bytes) else {
             panic!("no PUBLISH with {count} identifiers")
         };
         assert_eq!(message.payload, "open", "{count}");

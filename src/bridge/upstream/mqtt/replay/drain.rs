@@ -14,7 +14,7 @@ const WAIT_MILLIS_MAX: u64 = 60_000;
 
 /// The rounds of one connection. It counts only messages that need an acknowledgement.
 #[derive(Debug, Default)]
-pub(super) struct Drain {
+pub(super) struct QueueDrainDetector {
     received: u64,
     acknowledged: u64,
     /// The next ping waits until so many messages are acknowledged.
@@ -35,7 +35,7 @@ struct Ping {
     is_outdated: bool,
 }
 
-impl Drain {
+impl QueueDrainDetector {
     /// Begins the wait anew, because the broker has more to send.
     pub(super) fn restart(&mut self, now: Mono) {
         self.quiet_rounds = 0;

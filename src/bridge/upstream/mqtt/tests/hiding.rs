@@ -3,16 +3,16 @@
 use super::*;
 
 /// A connected session with the filters `up/#`, `+/a` and `down/0`, and no request pending.
-fn subscribed(packet_bytes_max: u32) -> Session {
+fn subscribed(packet_bytes_max: u32) -> MqttClient {
     let mut config = LinkConfig { packet_bytes_max, ..config(1) };
     let rule = |filter: &str| Rule { filter: filter.into(), retain: false, ..Rule::default() };
     config.inbound.extend(["up/#", "+/a"].map(rule));
-    let mut session = Session::new(config);
+    let mut session = MqttClient::new(config);
     subscribe_all(&mut session);
     session
 }
 
-fn subscribe_all(session: &mut Session) {
+fn subscribe_all(session: &mut MqttClient) {
     let mut subscribe = resume(session, 0).1;
     while let Some(body) = subscribe {
         assert!(session.is_subscribing());
@@ -24,7 +24,7 @@ fn subscribe_all(session: &mut Session) {
 
 fn reading(topic: &str, bytes: usize) -> OutMessage {
     OutMessage {
-        tag: Some(Tag(0)),
+        tag: Some(MessageTag(0)),
         stamps: Default::default(),
         duplicate: false,
         retain: false,
@@ -34,7 +34,7 @@ fn reading(topic: &str, bytes: usize) -> OutMessage {
     }
 }
 
-fn sent_try(session: &mut Session, topic: &str) -> Vec<(u8, Vec<u8>)> {
+fn sent_try(session: &mut MqttClient, topic: &str) -> Vec<(u8, Vec<u8>)> {
     let mut out = BytesMut::new();
     session.send_try(&reading(topic, 1), Mono(0), &mut out).unwrap();
     packets(out)

@@ -8,7 +8,7 @@ use tidegate_model::{BrokerConfig, PageRequest, QueueKey};
 use crate::queue::cache::MemoryBudget;
 use crate::queue::group::scan::ScanPage;
 use crate::queue::table::Queues;
-use crate::queue::{Load, Queue, QueueRef};
+use crate::queue::{PageLoadState, Queue, QueueRef};
 
 /// The most reads of queued messages from the store that may be pending at a time.
 pub(super) const LOADS_MAX: u32 = 64;
@@ -17,7 +17,7 @@ const PAGE_MESSAGES_MAX: u32 = 512;
 /// The least size of a normal read of a queue from the store, however small `queue_window_bytes_max` is.
 const PAGE_BYTES_MIN: u32 = 4 << 10;
 /// One read from the store for a fast consumer may use the free memory divided by this number.
-const PAGE_PART: usize = 8;
+const PAGE_DIVISOR: usize = 8;
 
 /// The limits of one page: one read of a queue's messages from the store.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,7 @@ impl PageSize {
         let share = if limits.queue_window_is_set() {
             limits.queue_window_bytes_max as usize / 2
         } else {
-            budget.free(false) / PAGE_PART
+            budget.free(false) / PAGE_DIVISOR
         };
         let bytes_max = u32::try_from(share).unwrap_or(u32::MAX).min(limits.inflight_bytes_max);
         Self::of(bytes_max.max(Self::normal(limits).bytes_max))
@@ -57,15 +57,15 @@ impl PageSize {
 }
 
 /// The pending reads of queued messages from the store, and the queues that wait to start one. Each
-/// [`ask`](Self::ask) is followed by one [`end`](Self::end).
+/// [`request`](Self::request) is followed by one [`end`](Self::end).
 #[derive(Debug, Default)]
-pub(crate) struct Loads {
+pub(crate) struct PageLoads {
     in_flight: u32,
     /// The queues that cannot read from the store until memory is free or fewer reads are pending, in order.
     waiting: VecDeque<QueueRef>,
 }
 
-impl Loads {
+impl PageLoads {
     #[cfg(any(test, feature = "simulation"))]
     pub(crate) fn in_flight(&self) -> u32 {
         self.in_flight
@@ -98,7 +98,7 @@ impl Loads {
 
     /// Reserves memory for a read of the queue's next messages from the store, and returns the request. With
     /// `scan`, the read starts at the position of a browser or a consumer with a selector.
-    pub(super) fn ask(
+    pub(super) fn request(
         &mut self,
         queue: &mut Queue,
         page: PageSize,
@@ -112,13 +112,13 @@ impl Loads {
         );
         budget.reserve(page.memory());
         self.in_flight += 1;
-        if let Some((from, probe)) = &scan {
-            queue.probed_from(*from, page.memory(), probe.is_some());
+        if let Some((from, skip_condition)) = &scan {
+            queue.begin_scan_request(*from, page.memory(), skip_condition.is_some());
         }
-        let (from, probe) = scan.unwrap_or_else(|| (queue.asked(page.memory()), None));
+        let (from, skip_condition) = scan.unwrap_or_else(|| (queue.begin_page_request(page.memory()), None));
         let queue = queue.id().expect("only durable queues are spilled");
         let PageSize { bytes_max, messages_max } = page;
-        PageRequest { queue, from, bytes_max, messages_max, probe, is_browse: false }
+        PageRequest { queue, from, bytes_max, messages_max, skip_condition, is_browse: false }
     }
 
     /// Counts a read from the store as finished or abandoned, so that another may start.
@@ -136,7 +136,9 @@ impl Loads {
     pub(super) fn poll_waiting(&mut self, queues: &mut Queues) -> Option<QueueKey> {
         while self.in_flight < LOADS_MAX {
             let waiting = self.waiting.pop_front()?;
-            if let Some(queue) = queues.current_mut(waiting).filter(|queue| queue.load() == Load::Wanted) {
+            if let Some(queue) =
+                queues.current_mut(waiting).filter(|queue| queue.load() == PageLoadState::Wanted)
+            {
                 queue.set_wanted(false);
                 return Some(waiting.key);
             }
@@ -148,15 +150,15 @@ impl Loads {
 #[cfg(test)]
 mod tests {
     use tidegate_model::api::table::Key;
-    use tidegate_model::link::ledger::Inflow;
+    use tidegate_model::bridge::ledger::Inflow;
     use tidegate_model::{QueueId, SessionKey, Wall};
 
     use super::*;
     use crate::journal::CommitPoint;
-    use crate::queue::Owner;
+    use crate::queue::QueueOwner;
 
     fn spilled(serial: u32) -> Queue {
-        let owner = Owner::Session(SessionKey::at(0));
+        let owner = QueueOwner::Session(SessionKey::at(0));
         let mut queue = Queue::new(owner, serial, Some(QueueId(serial)), BrokerConfig::default().queue);
         queue.append(Inflow::Matched, 10, Wall(0), CommitPoint::PAST);
         queue
@@ -164,9 +166,9 @@ mod tests {
 
     #[test]
     fn pages_shrink_with_the_memory_and_a_single_message_is_loaded_if_nothing_else_is() {
-        let mut loads = Loads::default();
+        let mut loads = PageLoads::default();
         let full = PageSize::of(8192);
-        let bytes = |loads: &Loads, free: usize| {
+        let bytes = |loads: &PageLoads, free: usize| {
             loads.fitting(full, &MemoryBudget::new(free as u64)).map(|page| page.bytes_max)
         };
         assert_eq!(
@@ -174,13 +176,13 @@ mod tests {
             [8192, 1024, 1].map(Some)
         );
         let mut budget = MemoryBudget::new(full.memory() as u64);
-        assert_eq!(loads.ask(&mut spilled(1), full, None, &mut budget).from, 1);
+        assert_eq!(loads.request(&mut spilled(1), full, None, &mut budget).from, 1);
         assert_eq!((bytes(&loads, 0), budget.has_room(1)), (None, false));
     }
 
     #[test]
     fn queues_wait_in_order_and_one_that_was_removed_is_passed_over() {
-        let mut loads = Loads::default();
+        let mut loads = PageLoads::default();
         let mut queues = Queues::default();
         let keys = [1, 2, 3].map(|serial| queues.insert(spilled(serial)));
         for key in keys {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tidegate_model::QueueKey;
 
-use crate::Stats;
+use crate::BrokerStats;
 use crate::queue::cache::MemoryBudget;
 use crate::queue::group::table::Groups;
 use crate::queue::table::Queues;
@@ -30,12 +30,12 @@ pub(super) fn trim_caches(
     let mut caches: Vec<_> = stored.map(|(key, queue)| (queue.cache_memory(), key)).collect();
     caches.sort_unstable_by(|a, b| b.cmp(a));
     // Trim in two rounds: the first halves each cache, and the second empties it.
-    for part in [2, usize::MAX] {
+    for divisor in [2, usize::MAX] {
         for &(cache_bytes, key) in &caches {
             if budget.has_room(memory + spare) {
                 return trimmed;
             }
-            trim(&mut queues[key], groups, |queue| queue.trim(cache_bytes / part, budget));
+            trim(&mut queues[key], groups, |queue| queue.trim(cache_bytes / divisor, budget));
             trimmed += 1;
         }
     }
@@ -46,7 +46,7 @@ pub(super) fn trim_caches(
     let returned: BTreeSet<QueueRef> = keys.map(|key| queues.reference(key)).collect();
     if !budget.has_room(memory) && !returned.is_empty() {
         // Collect the deliveries of all sessions: one that has left its group may still have some in flight.
-        let slots = sessions.iter().flat_map(|(_, session)| session.inflight().iter());
+        let slots = sessions.iter().flat_map(|(_, session)| session.in_flight().iter());
         for slot in slots.filter(|slot| returned.contains(&slot.queue)) {
             queues[slot.queue.key].keep_out_of_turn(slot.seq);
         }
@@ -80,7 +80,7 @@ pub(crate) fn drop_from_largest(
     queues: &mut Queues,
     needy: QueueKey,
     budget: &mut MemoryBudget,
-    stats: &mut Stats,
+    stats: &mut BrokerStats,
 ) -> bool {
     // Drop nothing for a queue that is large itself: a slow client must not cost another one its messages.
     if queues[needy].cache_memory() >= budget.bytes_max() / 16 {

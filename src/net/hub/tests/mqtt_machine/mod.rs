@@ -17,7 +17,7 @@ use tidegate_model::{BrokerConfig, ConnId, Mono, Now, Protocol, Random, Timeline
 
 use super::rig;
 use crate::hub::Hub;
-use crate::origin::{Origin, PeerAddress};
+use crate::origin::{ConnectionOrigin, PeerAddress};
 use model::{Expected, INFLIGHT_MAX, Model, RECEIVE_MAX, Who};
 use wire::{Login, PUBACK, PUBCOMP, PUBREC, PUBREL, Seen};
 
@@ -132,8 +132,10 @@ impl World {
         let login = self.login(who);
         self.note(format!("{who} connects: {login:?}"));
         let now = self.now();
-        let id =
-            self.hub.open(Protocol::Mqtt, Origin::plain(PeerAddress::Local), now).expect("there is room");
+        let id = self
+            .hub
+            .open(Protocol::Mqtt, ConnectionOrigin::plain(PeerAddress::Local), now)
+            .expect("there is room");
         let old = self.sockets.insert(who, id);
         self.versions.insert(id, login.version);
         self.model.connect(who, &login);

@@ -1,6 +1,6 @@
 //! Ends of a connection that depend on what it waits for.
 
-use tidegate_model::refusals::Cause;
+use tidegate_model::rejections::RejectionCause;
 
 use super::*;
 
@@ -28,8 +28,8 @@ fn the_operator_learns_of_a_client_that_is_closed_for_its_unacknowledged_copies(
     rig.say(sender, &["SEND\ndestination:/topic/t\n\nx"; 500]);
 
     assert!(rig.receive(id).last().unwrap().starts_with("ERROR"));
-    let entries = rig.hub.refusals().entries();
-    assert_eq!(entries[0].cause, Cause::Stalled);
+    let entries = rig.hub.recent_rejections().entries();
+    assert_eq!(entries[0].cause, RejectionCause::Stalled);
     assert!(entries[0].text().contains("limits.subscriptions_memory_max"));
     assert!(!rig.hub.is_ending(sender));
 }

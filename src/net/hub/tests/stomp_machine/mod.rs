@@ -21,7 +21,7 @@ use tidegate_model::storage::fake::FakeStore;
 use tidegate_model::{BrokerConfig, ConnId, Mono, Now, Protocol, QueueDef, Timeline, Wall};
 
 use crate::hub::Hub;
-use crate::origin::{Origin, PeerAddress};
+use crate::origin::{ConnectionOrigin, PeerAddress};
 use choices::Choices;
 use model::{Action, Expected, Mode, Model, Number, Place, Settlement, Who};
 use wire::{FORBIDDEN, Seen, frame};
@@ -116,7 +116,7 @@ impl World {
         let version = self.choices.one_of(&[10, 11, 12, 12]);
         self.note(format!("{who} connects: {version}"));
         let now = self.now();
-        let origin = Origin::plain(PeerAddress::Local);
+        let origin = ConnectionOrigin::plain(PeerAddress::Local);
         let id = self.hub.open(Protocol::Stomp, origin, now).expect("there is room");
         self.sockets.insert(who, id);
         self.model.connect(who, version);

@@ -3,7 +3,7 @@
 use tidegate_model::{ConnId, Mono, Protocol};
 
 use super::{Choices, World, wire};
-use crate::origin::{Origin, PeerAddress};
+use crate::origin::{ConnectionOrigin, PeerAddress};
 
 /// Clients: one of each version, and one that has not logged in.
 const LOGINS: [&str; 4] = [
@@ -55,7 +55,10 @@ pub fn fuzz_bytes(input: &[u8]) {
 
 fn open(world: &mut World, login: &str) -> ConnId {
     let now = world.now();
-    let id = world.hub.open(Protocol::Stomp, Origin::plain(PeerAddress::Local), now).expect("there is room");
+    let id = world
+        .hub
+        .open(Protocol::Stomp, ConnectionOrigin::plain(PeerAddress::Local), now)
+        .expect("there is room");
     world.hub.received(id, login.as_bytes(), now);
     id
 }

@@ -8,7 +8,7 @@ use super::*;
 const BODY_BYTES: usize = 300_000;
 const BUFFERS: u64 = 8 << 20;
 
-type Reader = fn(&mut Rig, ConnId, &[u8]) -> (usize, Turn);
+type Reader = fn(&mut Rig, ConnId, &[u8]) -> (usize, ReadOutcome);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Form {
@@ -31,7 +31,7 @@ fn log_in(rig: &mut Rig, form: Form) -> ConnId {
     if form == Form::Mqtt {
         return rig.connect("");
     }
-    let id = rig.hub.open(Protocol::Stomp, Origin::plain(PeerAddress::Local), rig.now()).unwrap();
+    let id = rig.hub.open(Protocol::Stomp, ConnectionOrigin::plain(PeerAddress::Local), rig.now()).unwrap();
     rig.receive(id, b"STOMP\naccept-version:1.2\nhost:h\n\n\0");
     rig.commit();
     assert!(rig.take(id).starts_with(b"CONNECTED"));
@@ -55,7 +55,7 @@ fn send_from_all(rig: &mut Rig, ids: &[ConnId], bytes: &[u8], reader: Reader) ->
         for sender in &mut senders {
             if sender.sent < bytes.len() && !rig.hub.is_blocked(sender.id) {
                 let (taken, turn) = reader(rig, sender.id, &bytes[sender.sent..]);
-                assert_ne!(turn, Turn::End);
+                assert_ne!(turn, ReadOutcome::End);
                 assert!(rig.hub.buffered().1 <= BUFFERS);
                 sender.sent += taken;
                 sender.reads += usize::from(taken > 0);
@@ -111,7 +111,7 @@ fn senders_that_stall_within_open_ended_frames_hold_up_large_messages_for_ten_se
 
     let other = log_in(&mut rig, Form::OpenEnded);
     send_from_all(&mut rig, &[other], &message(Form::OpenEnded, 60_000), read);
-    assert_eq!(rig.receive(other, &large[..70_000]), Turn::Blocked);
+    assert_eq!(rig.receive(other, &large[..70_000]), ReadOutcome::Blocked);
 
     rig.pass(10_000);
     send_from_all(&mut rig, &[other], &large[70_000..], read);
@@ -157,7 +157,7 @@ fn an_open_ended_frame_that_waits_for_room_reserves_only_its_length() {
     for _ in 0..14 {
         let producer = log_in(&mut rig, Form::OpenEnded);
         assert_eq!(send_until_blocked(&mut rig, producer, &bytes), bytes.len());
-        assert_eq!(rig.hub.waits_for(producer), Some(WaitsFor::Room));
+        assert_eq!(rig.hub.waits_for(producer), Some(ReadPauseReason::Room));
     }
     assert!(rig.hub.buffers.reserved_bytes() < 14 * 101_000);
 }
@@ -195,7 +195,7 @@ fn no_large_packet_passes_those_that_wait_for_the_store() {
     rig.hub.set_store_backlog(rig.hub.limits.store_queue_bytes_max / 2 + 1);
     send_until_blocked(&mut rig, first, &picture("a"));
     let sent = send_until_blocked(&mut rig, second, &picture("b"));
-    let waits = [WaitsFor::Store, WaitsFor::ReadBuffers];
+    let waits = [ReadPauseReason::Store, ReadPauseReason::ReadBuffers];
     assert_eq!([first, second].map(|id| rig.hub.waits_for(id)), waits.map(Some));
     assert_eq!(rig.hub.broker().stats().enqueued, 0);
 
@@ -219,7 +219,7 @@ fn the_largest_result_passes_producers_that_wait_for_its_worker() {
         let jobs = ["t/a", "t/a", "t/b"].map(|topic| job(of_jobs, topic, 450_000));
         let producers = [(); 3].map(|()| log_in(&mut rig, of_jobs));
         let mut sent = [0, 1, 2].map(|at| send_until_blocked(&mut rig, producers[at], &jobs[at]));
-        let waits = [WaitsFor::Room, WaitsFor::ReadBuffers, WaitsFor::ReadBuffers];
+        let waits = [ReadPauseReason::Room, ReadPauseReason::ReadBuffers, ReadPauseReason::ReadBuffers];
         assert_eq!(producers.map(|id| rig.hub.waits_for(id)), waits.map(Some));
 
         let worker = log_in(&mut rig, of_result);
@@ -253,7 +253,7 @@ fn producers_that_fill_the_buffers_while_they_wait_do_not_cost_the_worker_its_co
     }
     assert!(rig.hub.traffic().read_buffer_limit > 0);
 
-    assert_eq!(rig.receive(worker, &result[50_000..]), Turn::Continue);
+    assert_eq!(rig.receive(worker, &result[50_000..]), ReadOutcome::Continue);
     rig.commit();
     assert!(rig.take(worker).starts_with(&[0x40]), "a PUBACK");
 }

@@ -3,12 +3,12 @@
 use super::*;
 
 /// What a driver does with a socket in which `bytes` wait: one read. Says how many bytes that took.
-pub(super) fn read(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, Turn) {
+pub(super) fn read(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, ReadOutcome) {
     let now = rig.now();
     let (taken, turn) = match rig.hub.lend_buffer(id) {
         Some((buffer, _)) if bytes.is_empty() => {
             rig.hub.return_buffer(id, buffer);
-            (0, Turn::Continue)
+            (0, ReadOutcome::Continue)
         }
         Some((mut buffer, missing)) => {
             let taken = missing.min(bytes.len());
@@ -22,11 +22,11 @@ pub(super) fn read(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, Turn) {
 }
 
 /// The same with TLS or WebSocket, where no packet is read in place.
-pub(super) fn read_through_layers(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, Turn) {
+pub(super) fn read_through_layers(rig: &mut Rig, id: ConnId, bytes: &[u8]) -> (usize, ReadOutcome) {
     let now = rig.now();
     if rig.hub.queue_for_reading(id, || now) {
         rig.write();
-        return (0, Turn::Blocked);
+        return (0, ReadOutcome::Blocked);
     }
     let taken = bytes.len().min(rig.hub.read_bytes_max(id));
     (taken, rig.receive(id, &bytes[..taken]))
@@ -49,7 +49,7 @@ fn packets_of_one_length_are_read_in_place_at_once() {
     assert_eq!([(); 4].map(|()| reads(&mut rig)), [2, 2, 1, 1]);
     assert_eq!(rig.hub.buffered(), (0, 0));
     // While it sends nothing, it costs nothing.
-    assert_eq!(read(&mut rig, publisher, &[]), (0, Turn::Continue));
+    assert_eq!(read(&mut rig, publisher, &[]), (0, ReadOutcome::Continue));
     assert_eq!(rig.hub.buffered(), (0, 0));
 }
 
@@ -109,7 +109,7 @@ fn many_publishers_are_served_in_turn_and_from_memory() {
         for publisher in publishers.iter_mut().filter(|publisher| !publisher.waits) {
             let (taken, turn) = read(&mut rig, publisher.id, &publisher.left);
             publisher.left.drain(..taken);
-            publisher.waits = turn == Turn::Blocked;
+            publisher.waits = turn == ReadOutcome::Blocked;
             assert!(rig.hub.buffered().1 + rig.hub.blocked.bytes_for_consumers() <= BUFFERS);
         }
         // The subscriber takes a few in each round.

@@ -32,7 +32,7 @@ fn whoever_finds_room_goes_on_though_a_large_batch_is_held_for_its_consumers() {
     rig.receive(consumer, &subscribe("t", 1));
     let publisher = rig.connect("publisher");
     let messages = [publish("t", b"first", 1, 1), publish("t", b"second", 1, 2)].concat();
-    assert_eq!(rig.receive(publisher, &messages), Turn::Blocked);
+    assert_eq!(rig.receive(publisher, &messages), ReadOutcome::Blocked);
     let other = rig.connect("other");
     rig.receive(other, &publish("stored", &vec![7; 600 << 10], 1, 1));
     assert!(rig.take(other).is_empty(), "the batch is held");
@@ -54,10 +54,10 @@ fn a_store_that_is_behind_holds_up_only_those_who_feed_it() {
     rig.take(display);
     rig.hub.set_store_backlog(BrokerConfig::default().store_queue_bytes_max / 2 + 1);
     let images = [publish("stored", b"first", 1, 1), publish("stored", b"second", 1, 2)].concat();
-    assert_eq!(rig.receive(camera, &images), Turn::Blocked);
+    assert_eq!(rig.receive(camera, &images), ReadOutcome::Blocked);
     assert_eq!(rig.hub.broker().stats().enqueued, 0);
     let unstored = [publish("stored", b"0", 0, 0), publish("live", b"1", 1, 1), vec![0xc0, 0]].concat();
-    assert_eq!(rig.receive(sensor, &unstored), Turn::Continue);
+    assert_eq!(rig.receive(sensor, &unstored), ReadOutcome::Continue);
     assert_eq!(rig.take(display), publish("live", b"1", 1, 1));
     assert_eq!(rig.take(sensor).len(), puback(1).len() + 2, "PUBACK and PINGRESP");
     rig.hub.set_store_backlog(0);
@@ -95,13 +95,13 @@ fn answers_that_wait_for_a_stalled_store_pause_only_those_who_add_to_them() {
         for id in [display, flood] {
             rig.take(id);
         }
-        assert_eq!(rig.receive(flood, &many_answers()), Turn::Blocked);
-        assert!(rig.hub.broker().has_many_answers() && !rig.hub.answers_are_full());
+        assert_eq!(rig.receive(flood, &many_answers()), ReadOutcome::Blocked);
+        assert!(rig.hub.broker().has_many_pending_acks() && !rig.hub.pending_acks_are_full());
 
         let unstored = [publish("live", b"0", 0, 0), publish("live", b"1", 1, 1)].concat();
-        assert_eq!(rig.receive(sensor, &unstored), Turn::Continue);
+        assert_eq!(rig.receive(sensor, &unstored), ReadOutcome::Continue);
         assert_eq!((rig.take(display), rig.take(sensor)), (unstored, puback(1).to_vec()));
-        assert_eq!(rig.receive(display, &[&puback(1)[..], &PING].concat()), Turn::Continue);
+        assert_eq!(rig.receive(display, &[&puback(1)[..], &PING].concat()), ReadOutcome::Continue);
         assert_eq!(rig.take(display), [0xd0, 0]);
 
         for _ in 0..10 {
@@ -111,7 +111,7 @@ fn answers_that_wait_for_a_stalled_store_pause_only_those_who_add_to_them() {
         rig.commit();
         assert_eq!(rig.take(flood), (1..=250).flat_map(puback).collect::<Vec<u8>>());
         assert!(rig.hub.take_unblocked().any(|id| id == flood) && !rig.hub.is_blocked(flood));
-        assert_eq!(rig.hub.broker().answers_memory(), 0);
+        assert_eq!(rig.hub.broker().pending_acks_memory(), 0);
     }
 }
 
@@ -121,14 +121,14 @@ fn answers_of_connections_that_have_ended_count_until_nobody_may_be_read() {
     let visits = (0..1_000).take_while(|_| {
         let id = rig.open();
         rig.receive(id, &connect("visitor", true, 0));
-        assert_eq!(rig.receive(id, &many_answers()), Turn::Blocked);
+        assert_eq!(rig.receive(id, &many_answers()), ReadOutcome::Blocked);
         rig.hub.closed(id, rig.now());
-        !rig.hub.answers_are_full()
+        !rig.hub.pending_acks_are_full()
     });
     assert!((10..100).contains(&visits.count()));
     assert!(rig.hub.blocked.is_empty() && rig.hub.paused.is_empty());
     rig.commit();
-    assert_eq!(rig.hub.broker().answers_memory(), 0);
+    assert_eq!(rig.hub.broker().pending_acks_memory(), 0);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn more_paused_connections_than_one_turn_resumes_all_get_their_answers() {
     let mut rig = with_few_answers(AckHold::OFF);
     let clients: Vec<_> = (0..100).map(|n| rig.connect(&format!("client-{n}"))).collect();
     for &id in &clients {
-        assert_eq!(rig.receive(id, &many_answers()), Turn::Blocked);
+        assert_eq!(rig.receive(id, &many_answers()), ReadOutcome::Blocked);
     }
     for _ in 0..200 {
         rig.commit();
@@ -152,11 +152,11 @@ fn a_large_message_that_has_waited_for_room_releases_its_reservation() {
     rig.receive(consumer, &subscribe("t", 1));
     let ([publisher, a, b], large) = read_order(&mut rig);
     rig.receive(publisher, &publish("t", b"first", 1, 7));
-    assert_eq!(rig.receive(publisher, &large[..9000]), Turn::Continue);
-    assert_eq!(rig.receive(publisher, &large[9000..]), Turn::Blocked);
+    assert_eq!(rig.receive(publisher, &large[..9000]), ReadOutcome::Continue);
+    assert_eq!(rig.receive(publisher, &large[9000..]), ReadOutcome::Blocked);
     rig.receive(consumer, &puback(1));
     assert!(!rig.hub.is_blocked(publisher));
-    assert_eq!([a, b].map(|id| rig.receive(id, &large[..9000])), [Turn::Continue; 2]);
+    assert_eq!([a, b].map(|id| rig.receive(id, &large[..9000])), [ReadOutcome::Continue; 2]);
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn a_publisher_that_has_found_room_waits_no_longer_for_a_consumer_that_stands_st
         rig.receive(source, &publish("t", &vec![7; bytes], 1, id));
     }
     let message = publish("t", &[7; 20 << 10], 1, 1);
-    assert_eq!(rig.receive(publisher, &message), Turn::Blocked);
+    assert_eq!(rig.receive(publisher, &message), ReadOutcome::Blocked);
     // Another queue takes the memory that the message would need.
     for (id, bytes) in [(4, 10), (5, 48 << 10)] {
         rig.receive(source, &publish("u", &vec![7; bytes], 1, id));
@@ -206,7 +206,7 @@ fn a_publisher_that_need_not_wait_for_a_consumer_still_waits_for_room() {
     // The queue is full, and its consumer has to catch up. Of two messages that wait for that, one is as much
     // as there may be.
     let message = publish("t", &[7; 20 << 10], 1, 1);
-    assert_eq!([first, second].map(|id| rig.receive(id, &message)), [Turn::Blocked; 2]);
+    assert_eq!([first, second].map(|id| rig.receive(id, &message)), [ReadOutcome::Blocked; 2]);
     assert_eq!((rig.hub.blocked.for_consumers(), rig.hub.waiting_for_room()), (1, 1));
     for id in [1, 2] {
         rig.receive(consumer, &puback(id));

@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use redb::{Builder, CompactionMode, Database, TableDefinition, TableHandle};
 
-use super::Pages;
-use super::lost::PagesOf;
+use super::RawPageReader;
+use super::lost::LeafClassifier;
 use super::node::{ANY, Node};
 use super::set::PageSet;
-use crate::cold::Cold;
-use crate::cold::database::{OffsetBackend, Region};
+use crate::cold::ColdTier;
+use crate::cold::database::{DatabaseRegion, OffsetBackend};
 use crate::media::Media;
 use crate::media::layout::{BLOCK_BYTES, Superblock};
 use crate::media::simulated::SimMedia;
-use crate::media::space::Space;
+use crate::media::space::FileSpace;
 
 const SMALL: TableDefinition<&[u8; 12], &[u8]> = TableDefinition::new("small");
 const LARGE: TableDefinition<&[u8; 16], &[u8]> = TableDefinition::new("large");
 const TEXT: TableDefinition<&[u8], &[u8]> = TableDefinition::new("text");
-const KINDS: [PagesOf; 3] = [
+const KINDS: [LeafClassifier; 3] = [
     ("small", |leaf| leaf.entries().all(|(_, value)| value.len() == 900)),
     ("large", |leaf| leaf.entries().all(|(_, value)| value.len() == 30_000)),
     ("text", |leaf| leaf.entries().all(|(key, _)| key.len() == 700)),
@@ -28,15 +28,15 @@ const KINDS: [PagesOf; 3] = [
 
 type Entries = BTreeMap<(&'static str, Vec<u8>), Vec<u8>>;
 
-fn region_of(media: &Arc<SimMedia>) -> Arc<Region> {
+fn region_of(media: &Arc<SimMedia>) -> Arc<DatabaseRegion> {
     let superblock =
         Superblock { version: 3, sequence: 1, salt: 0, epoch: 1, wal_bytes: 64 << 10, ballast_bytes: 0 };
     let base = superblock.cold_at();
     if media.size().unwrap() == 0 {
         media.set_len(base).unwrap();
     }
-    let space = Space::new(media.clone(), &superblock, None, 0);
-    Arc::new(Region::new(media.clone(), base, space, Arc::default(), Duration::ZERO).unwrap())
+    let space = FileSpace::new(media.clone(), &superblock, None, 0);
+    Arc::new(DatabaseRegion::new(media.clone(), base, space, Arc::default(), Duration::ZERO).unwrap())
 }
 
 fn begin(media: &Arc<SimMedia>) -> (Database, u64) {
@@ -86,14 +86,14 @@ fn databases() -> (Vec<SimMedia>, u64, Entries) {
     for round in 0..5 {
         write(&database, round, &mut all);
     }
-    let killed = SimMedia::holding(media.image());
+    let killed = SimMedia::from_image(media.image());
     database.close().unwrap();
-    (vec![SimMedia::holding(media.image()), killed], base, all)
+    (vec![SimMedia::from_image(media.image()), killed], base, all)
 }
 
 /// Pages that redb says are in use, and that hang on no other one.
 fn left_over(media: SimMedia, base: u64) -> PageSet {
-    let pages = Pages::open(&(Arc::new(media) as Arc<dyn Media>), base).unwrap();
+    let pages = RawPageReader::open(&(Arc::new(media) as Arc<dyn Media>), base).unwrap();
     let mut reached = PageSet::new(pages.header.regions.count);
     for table in pages.tables.values() {
         assert!(table.roots.iter().all(|root| pages.reach(*root, table.widths, &mut reached)));
@@ -104,7 +104,7 @@ fn left_over(media: SimMedia, base: u64) -> PageSet {
 /// All pages of the database below its first one, each with its table and its rank there, and where it begins
 /// on the medium.
 pub fn pages_of(media: &Arc<dyn Media>, base: u64) -> Vec<(String, u64)> {
-    let pages = Pages::open(media, base).unwrap();
+    let pages = RawPageReader::open(media, base).unwrap();
     let commit = pages.header.commit;
     let system = pages.tables_of(commit.system).unwrap();
     let tables = pages
@@ -138,13 +138,13 @@ fn every_page_in_use_hangs_on_a_root() {
     let (databases, base, _) = databases();
     for media in databases {
         let media = Arc::new(media);
-        assert_eq!(left_over(SimMedia::holding(media.image()), base).next(0), None);
+        assert_eq!(left_over(SimMedia::from_image(media.image()), base).next(0), None);
         // Another process goes on, gives space back and is killed.
         let (mut database, _) = begin(&media);
         write(&database, 5, &mut Entries::new());
         database.compact(CompactionMode::Balanced).unwrap();
         write(&database, 6, &mut Entries::new());
-        assert_eq!(left_over(SimMedia::holding(media.image()), base).next(0), None);
+        assert_eq!(left_over(SimMedia::from_image(media.image()), base).next(0), None);
     }
 }
 
@@ -156,9 +156,9 @@ fn a_page_that_cannot_be_read_costs_its_own_entries_and_brings_no_older_ones_bac
         let mut costly = 0;
         let mut tried = 0;
         for at in (base..image.len() as u64).step_by(BLOCK_BYTES as usize).skip(n).step_by(1 + 2 * n) {
-            let damaged = SimMedia::holding(image.clone());
+            let damaged = SimMedia::from_image(image.clone());
             damaged.make_unreadable(at);
-            let mut pages = Pages::open(&(Arc::new(damaged) as Arc<dyn Media>), base).unwrap();
+            let mut pages = RawPageReader::open(&(Arc::new(damaged) as Arc<dyn Media>), base).unwrap();
             pages.find_lost(&KINDS);
             let mut found = 0;
             for name in [SMALL.name(), LARGE.name(), TEXT.name()] {
@@ -183,11 +183,12 @@ fn a_page_that_cannot_be_read_costs_its_own_entries_and_brings_no_older_ones_bac
 }
 
 /// The entries that a repair finds after the blocks at `lost` have become zeroes.
-fn found_without(mut image: Vec<u8>, base: u64, lost: [u64; 2], kinds: &[PagesOf]) -> Entries {
+fn found_without(mut image: Vec<u8>, base: u64, lost: [u64; 2], kinds: &[LeafClassifier]) -> Entries {
     for at in lost {
         image[at as usize..][..BLOCK_BYTES as usize].fill(0);
     }
-    let mut pages = Pages::open(&(Arc::new(SimMedia::holding(image)) as Arc<dyn Media>), base).unwrap();
+    let mut pages =
+        RawPageReader::open(&(Arc::new(SimMedia::from_image(image)) as Arc<dyn Media>), base).unwrap();
     pages.find_lost(kinds);
     let mut found = Entries::new();
     for (name, _) in kinds {
@@ -251,7 +252,7 @@ fn redb_never_writes_by_a_wrong_page_of_its_books() {
     let open = || {
         let media = Arc::new(SimMedia::default());
         // Without a cache redb reads every page that it needs.
-        let cold = Cold::open(region_of(&media), 0).unwrap();
+        let cold = ColdTier::open(region_of(&media), 0).unwrap();
         cold.create_tables().unwrap();
         cold.reopen(|| false).unwrap();
         (media, cold)
@@ -304,7 +305,7 @@ fn read_by_redb(database: &Database) -> Result<Entries, redb::Error> {
 fn redb_is_refused_each_page_with_a_flipped_bit_and_no_other() {
     let (databases, base, all) = databases();
     for whole in databases {
-        let sound = Arc::new(SimMedia::holding(whole.image()));
+        let sound = Arc::new(SimMedia::from_image(whole.image()));
         let pages = pages_of(&(sound.clone() as Arc<dyn Media>), base);
         assert_eq!(read_by_redb(&begin(&sound).0).unwrap(), all);
         let ours: Vec<_> =
@@ -313,7 +314,7 @@ fn redb_is_refused_each_page_with_a_flipped_bit_and_no_other() {
         for (kind, at) in ours {
             let mut image = whole.image();
             image[*at as usize + 40] ^= 4;
-            let region = region_of(&Arc::new(SimMedia::holding(image)));
+            let region = region_of(&Arc::new(SimMedia::from_image(image)));
             let database = Builder::new().create_with_backend(OffsetBackend(region.clone())).unwrap();
             assert!(read_by_redb(&database).is_err() && region.reads().has_wrong_page(), "{kind} at {at}");
         }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tidegate_mqtt::packet::Connect;
-use tidegate_mqtt::{DecodeLimits, Decoded, Encode, Packet, PacketId, PublishHeader, Qos, Version};
+use tidegate_mqtt::{DecodeLimits, DecodeOutcome, Encode, Packet, PacketId, PublishHeader, Qos, Version};
 use tidegate_mqtt::{decode_next, encode_publish_header};
 
 use super::settle;
@@ -222,7 +222,7 @@ fn read_packets(
     let mut buffer = [0; 4096];
     loop {
         let mut taken = 0;
-        while let Decoded::Packet { packet, consumed } =
+        while let DecodeOutcome::Packet { packet, consumed } =
             decode_next(version, &input[taken..], &DecodeLimits::PROTOCOL).map_err(wrong)?
         {
             taken += consumed;

@@ -12,8 +12,8 @@ fn the_advised_exclusion_is_the_very_topic_or_a_placeholder() {
 
 #[test]
 fn only_a_bridge_of_mqtt_3_1_1_without_any_acknowledgement_is_advised_qos_0() {
-    let last = LastRefusal::default();
-    let stuck = LinkFault::Stuck { millis: LATE_MILLIS, by: StuckBy::Unacknowledged { topic: "a" } };
+    let last = LastRejection::default();
+    let stuck = LinkFault::Stuck { millis: LATE_MILLIS, by: StallCause::Unacknowledged { topic: "a" } };
     for fault in [stuck, LinkFault::Rejects { last: &last, blocks: true }] {
         for (is_mqtt311, acked, is_advised) in [(true, 0, true), (true, 1, false), (false, 0, false)] {
             let link = LinkSnapshot { is_mqtt311, acked, ..LinkSnapshot::default() };
@@ -28,10 +28,10 @@ fn a_fresh_rejection_is_a_warning_only_while_the_link_reconnects_and_messages_ar
     let warns = |age_ms, connected_since, oldest_ms| {
         let mut link = LinkSnapshot { connected_since, ..LinkSnapshot::default() };
         link.progress.last_refusal =
-            Some(LastRefusal { age_ms, acknowledged_since: 3, ..LastRefusal::default() });
+            Some(LastRejection { age_ms, acknowledged_since: 3, ..LastRejection::default() });
         let bridge = BridgeStatus { oldest_ms: Some(oldest_ms), ..BridgeStatus::default() };
         matches!(
-            rejects(&link, &bridge, &Facts::default(), 60_000),
+            rejects(&link, &bridge, &OverviewFacts::default(), 60_000),
             Some(LinkFault::Rejects { blocks: true, .. })
         )
     };

@@ -1,0 +1,107 @@
+//! What a session takes from, and what it has not finished: its subscriptions with their messages in flight, and
+//! its open transactions.
+
+use std::collections::BTreeMap;
+
+use tidegate_model::status::QueueKind;
+use tidegate_model::{GroupKey, Qos, QueueKey};
+
+use crate::Broker;
+use crate::session::Session;
+use crate::session::transaction::{PendingAction, Transaction};
+
+/// A subscription, or a STOMP consumer of a named queue.
+#[derive(Clone, Copy, Debug)]
+pub struct SubscriptionStatus<'a> {
+    /// The topic filter. That of a consumer is `$queue/NAME`.
+    pub filter: &'a str,
+    /// The highest QoS that the subscription gets.
+    pub qos: Qos,
+    /// The queue of a named queue, a shared subscription or a durable subscription. `None`: the client's own.
+    pub source: Option<SourceQueue<'a>>,
+}
+
+/// The queue that a subscription takes from.
+#[derive(Clone, Copy, Debug)]
+pub struct SourceQueue<'a> {
+    /// Whose queue it is.
+    pub kind: QueueKind,
+    /// The broker's name for the queue.
+    pub name: &'a str,
+    /// The messages of the queue that are in flight to this session.
+    pub in_flight: u64,
+}
+
+/// What the commit of an open transaction would do.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenTransactionStatus {
+    /// The messages that it would publish.
+    pub publishes: u64,
+    /// The deliveries that it would settle.
+    pub settles: u64,
+}
+
+impl Broker {
+    /// What the session of a client subscribes to, and the named queues that it consumes.
+    pub fn subscriptions_of(&self, client_id: &str) -> Vec<SubscriptionStatus<'_>> {
+        let Some(session) = self.session_of(client_id) else { return Vec::new() };
+        let dispatcher = &self.dispatcher;
+        let mut in_flight_by_group = BTreeMap::<GroupKey, u64>::new();
+        for group in session.in_flight().iter().filter_map(|slot| dispatcher.queues.group_of(slot.queue)) {
+            *in_flight_by_group.entry(group).or_default() += 1;
+        }
+
+        let source = |queue: QueueKey, in_flight: u64| {
+            let summary = dispatcher.queue_figures(&dispatcher.queues[queue]);
+            SourceQueue { kind: summary.kind, name: summary.name, in_flight }
+        };
+        let of_group = |key: GroupKey| {
+            source(dispatcher.groups[key].queue(), in_flight_by_group.get(&key).copied().unwrap_or(0))
+        };
+        let durable = session
+            .is_durable_subscription()
+            .then(|| source(session.queue(), session.in_flight().count().into()));
+
+        let subscriptions = session.subscriptions().iter().map(|(filter, subscription)| SubscriptionStatus {
+            filter,
+            qos: subscription.options.qos,
+            source: dispatcher.groups.by_name().get(&**filter).copied().map(&of_group).or(durable),
+        });
+        let consumers = session.consumed_groups().map(|key| SubscriptionStatus {
+            filter: dispatcher.groups[key].name(),
+            qos: Qos::ExactlyOnce,
+            source: Some(of_group(key)),
+        });
+        subscriptions.chain(consumers).collect()
+    }
+
+    /// The open transactions of a client, the oldest first.
+    pub fn open_transactions_of(&self, client_id: &str) -> impl Iterator<Item = OpenTransactionStatus> {
+        let open = self.session_of(client_id).and_then(Session::transactions);
+        open.into_iter().flat_map(|open| open.values()).map(transaction_status)
+    }
+
+    /// The clients that take from the named queue or shared subscription `name`, once for each of their consumers.
+    pub fn members_of(&self, name: &str) -> impl Iterator<Item = &str> {
+        let dispatcher = &self.dispatcher;
+        let group = dispatcher.groups.by_name().get(name).map(|key| &dispatcher.groups[*key]);
+        let members = group.into_iter().flat_map(|group| group.members()).filter(|member| !member.browses());
+        let sessions = members.map(|member| &dispatcher.sessions[member.session]);
+        sessions.filter(|session| session.kind().is_client()).map(|session| &**session.client_id())
+    }
+
+    fn session_of(&self, client_id: &str) -> Option<&Session> {
+        let sessions = &self.dispatcher.sessions;
+        sessions.of_client(client_id).map(|key| &sessions[key])
+    }
+}
+
+fn transaction_status(transaction: &Transaction) -> OpenTransactionStatus {
+    let in_memory =
+        transaction.actions.iter().filter(|action| matches!(action, PendingAction::Publish(_))).count();
+    let spilled = transaction.staged.as_ref().map_or(0, |spill| spill.messages);
+    OpenTransactionStatus {
+        publishes: (in_memory + spilled) as u64,
+        settles: (transaction.actions.len() - in_memory) as u64,
+    }
+}
