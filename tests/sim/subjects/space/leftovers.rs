@@ -334,12 +334,15 @@ impl Site {
         self.is_online = false;
         let topic = self.scene.outage_topic;
         let held_before = self.held_bytes();
+        // Text frees more room than it takes, until the disk is back at 95 %. Up to half of the reserve is dropped ahead.
+        let excess_bytes_max =
+            self.room.used.saturating_sub(self.room.total * 95 / 100) + self.room.reserve / 2;
         let mut admitted_bytes = 0;
         while self.publish(topic, TRIES_MAX) {
             admitted_bytes += self.scene.disk_bytes(topic);
             let dropped_bytes = held_before - self.held_bytes();
             assert!(
-                dropped_bytes <= admitted_bytes + self.room.reserve,
+                dropped_bytes <= admitted_bytes + excess_bytes_max,
                 "{dropped_bytes} in {:?}",
                 self.scene
             );
@@ -398,7 +401,7 @@ fn link(name: &str, filters: &[&str]) -> LinkSessionConfig {
 #[test]
 #[ignore = "slow"]
 fn leftovers_keep_half_of_the_disk_and_give_the_rest_to_an_outage() {
-    let tally = seeds::run_all(seeds_with([]), |seed| {
+    let tally = seeds::run_all(seeds_with([61]), |seed| {
         let mut site = Site::new(seed);
         site.fill();
         if site.random.one_in(2) {

@@ -83,6 +83,8 @@ struct Site {
     /// How full the store's own file and the card have been in this phase and the one before.
     fullest: [[u8; 2]; 2],
     percent: [u8; 2],
+    /// Whether the store has last reported each file as full, however little of its room is in use.
+    is_full: [bool; 2],
     tally: Tally,
 }
 
@@ -120,7 +122,7 @@ impl Site {
         let mut disks = Disks::new(disk::options(&limits));
         disks.add_card().disk_bytes_max = limits.backlogs[0].disk_bytes_max;
         let core = Core::start(&disks, &limits, 1, START);
-        let (consumers, unanswered, fullest, percent, tally) = Default::default();
+        let (consumers, unanswered, fullest, percent, is_full, tally) = Default::default();
         let mut site = Self {
             random,
             limits,
@@ -132,6 +134,7 @@ impl Site {
             unanswered,
             fullest,
             percent,
+            is_full,
             tally,
         };
         site.connect_all();
@@ -229,13 +232,14 @@ impl Site {
                     self.percent[usize::from(file.is_some())] = room.percent()
                 }
                 // Somebody else has filled the disk, which may be before the store reports less room.
-                StoreEvent::Capacity(Capacity::Full) => self.fullest[0][0] = 100,
-                StoreEvent::Backlog(_, Capacity::Full) => self.fullest[0][1] = 100,
+                StoreEvent::Capacity(capacity) => self.is_full[0] = *capacity == Capacity::Full,
+                StoreEvent::Backlog(_, capacity) => self.is_full[1] = *capacity == Capacity::Full,
                 StoreEvent::Failed(why) => panic!("{why}"),
                 _ => {}
             }
             for file in 0..2 {
-                self.fullest[0][file] = self.fullest[0][file].max(self.percent[file]);
+                let percent = if self.is_full[file] { 100 } else { self.percent[file] };
+                self.fullest[0][file] = self.fullest[0][file].max(percent);
             }
         });
         self.check();
@@ -379,6 +383,7 @@ impl Site {
             };
         }
         self.disks.kill();
+        self.is_full = [false; 2];
         self.core = Core::start(&self.disks, &self.limits, 1, self.core.now);
         self.connect_all();
     }
@@ -455,7 +460,7 @@ fn seeds_with(failed_once: impl IntoIterator<Item = u64>) -> impl Iterator<Item 
 #[test]
 #[ignore = "slow"]
 fn small_disks_drop_only_what_the_rule_names_and_no_queue_stands_still() {
-    let tally = seeds::run_all(seeds_with([21, 90, 130, 208, 245]), |seed| {
+    let tally = seeds::run_all(seeds_with([21, 62, 90, 130, 208, 245]), |seed| {
         let mut random = Random(seed);
         let limits = draw_limits(&mut random);
         let mut site = Site::new(random, limits);
