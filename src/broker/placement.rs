@@ -24,7 +24,7 @@ use crate::session::table::Sessions;
 /// How each bridge with several central brokers divides the topics among them. `BridgeShare::upstreams` is the
 /// index.
 #[derive(Debug, Default)]
-pub(crate) struct Placements(Vec<Placement>);
+pub(crate) struct ShardPlacements(Vec<Placement>);
 
 /// How the topics of one bridge are divided among its central brokers now.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl Placement {
     }
 }
 
-impl Placements {
+impl ShardPlacements {
     pub(crate) fn replace_all(&mut self, all: Vec<Placement>) {
         self.0 = all;
     }
@@ -217,7 +217,7 @@ mod tests {
             mark: 0,
             failover_millis: 0,
         };
-        let placements = Placements(vec![Placement::new(&config, &list, &sessions)]);
+        let placements = ShardPlacements(vec![Placement::new(&config, &list, &sessions)]);
         let mut counts = [0; 2];
         for topic in (0..100).map(|number| number.to_string()) {
             let link = placements.link_for("dc", &topic, &sessions).unwrap();

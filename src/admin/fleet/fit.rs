@@ -222,7 +222,7 @@ mod tests {
 
     const BYTES_MAX: usize = 64 << 10;
 
-    /// The answer as its asker reads it.
+    /// The response as its requester reads it.
     fn fitted<T: serde::Serialize + serde::de::DeserializeOwned>(
         route: &str,
         response: &T,

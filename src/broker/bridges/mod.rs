@@ -41,7 +41,7 @@ use crate::session::table::Sessions;
 use demand::SubscriptionDemand;
 use first_jobs::FirstJobWaits;
 use remote_requests::{REQUEST_BYTES_MAX, RemoteRequest, RemoteRequests};
-use saved_state::SavedLinkState;
+use saved_state::SavedBridgeStates;
 use sharding::ShardedBridges;
 
 /// What the broker keeps for bridges, beside their sessions and queues.
@@ -50,7 +50,7 @@ pub struct BridgeServices {
     pub(crate) demand: SubscriptionDemand,
     pub(crate) first_jobs: FirstJobWaits,
     pub(crate) sharding: ShardedBridges,
-    pub(crate) saved_state: SavedLinkState,
+    pub(crate) saved_state: SavedBridgeStates,
     requests: RemoteRequests,
     /// Topics on which a bridge's messages found no room and have not been offered again. The bridge keeps
     /// these messages, which bounds them.
@@ -111,7 +111,7 @@ impl BridgeServices {
     }
 
     /// What the bridges have saved for their next start.
-    pub fn saved_state(&self) -> &SavedLinkState {
+    pub fn saved_state(&self) -> &SavedBridgeStates {
         &self.saved_state
     }
 

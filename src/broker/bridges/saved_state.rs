@@ -26,7 +26,7 @@ type SavedStateKey = (SavedStateKind, Box<str>);
 
 /// The saved state of all bridges.
 #[derive(Debug, Default)]
-pub struct SavedLinkState(BTreeMap<SavedStateKey, Box<[Box<str>]>>);
+pub struct SavedBridgeStates(BTreeMap<SavedStateKey, Box<[Box<str>]>>);
 
 const KINDS: [SavedStateKind; 11] = [
     SavedStateKind::Subscriptions,
@@ -64,7 +64,7 @@ fn owner(kind: SavedStateKind, client_id: &str) -> &str {
     if kind == SavedStateKind::Usage { bridge_of(client_id) } else { client_id }
 }
 
-impl SavedLinkState {
+impl SavedBridgeStates {
     /// What the bridge with this client identifier has saved, in this run or an earlier one.
     pub fn of(&self, kind: SavedStateKind, client_id: &str) -> Vec<String> {
         self.texts(kind, client_id).iter().map(ToString::to_string).collect()
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_note_is_written_once_and_restored_from_its_row() {
-        let mut notes = SavedLinkState::default();
+        let mut notes = SavedBridgeStates::default();
         let mut journal = Journal::new(0, u64::MAX);
         let texts = ["a/#".to_owned(), "b".to_owned()];
         for _ in 0..2 {
@@ -163,7 +163,7 @@ mod tests {
         let batch = journal.take_batch(Now::default()).unwrap();
         let [Op::Put { key, value, .. }] = &batch.ops[..] else { panic!("{:?}", batch.ops) };
 
-        let mut restored = SavedLinkState::default();
+        let mut restored = SavedBridgeStates::default();
         restored.restore(key, value);
         assert_eq!(
             restored.all(SavedStateKind::Subscriptions).collect::<Vec<_>>(),

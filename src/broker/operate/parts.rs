@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidegate_model::message::skip_condition::SkipCondition;
+use tidegate_model::message::skip_condition::SegmentSkipCondition;
 use tidegate_model::{Mono, Now, Page, PageRequest, QueueId, QueueKey, Seq, SharedSort};
 
 use super::{OPERATE_BYTES_MAX, SearchCondition};
@@ -38,7 +38,7 @@ struct PendingPage {
     from: Seq,
     /// The queue's tail when the page was asked for.
     tail: Seq,
-    skip_condition: Option<Arc<SkipCondition>>,
+    skip_condition: Option<Arc<SegmentSkipCondition>>,
     asked: Mono,
     page: Option<Page>,
 }
@@ -100,7 +100,7 @@ impl PageReader {
         dispatcher: &mut Dispatcher,
         queue: QueueRef,
         from: Seq,
-        skip_condition: Option<Arc<SkipCondition>>,
+        skip_condition: Option<Arc<SegmentSkipCondition>>,
         now: Now,
     ) {
         if let QueueOwner::Group(group) = dispatcher.queues[queue.key].owner()
@@ -143,7 +143,7 @@ pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<S
 }
 
 /// The part of `condition` that the store can use to skip messages.
-fn skip_condition_of(dispatcher: &Dispatcher, condition: &SearchCondition) -> Option<SkipCondition> {
+fn skip_condition_of(dispatcher: &Dispatcher, condition: &SearchCondition) -> Option<SegmentSkipCondition> {
     condition.skip_condition().filter(|skip_condition| skip_condition.is_valid_with(&dispatcher.calendar))
 }
 

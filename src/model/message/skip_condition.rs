@@ -28,7 +28,7 @@ pub trait MessageSummary {
 
 /// A step, in postfix order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SkipStep {
+pub(crate) enum SegmentSkipStep {
     /// A condition that a summary cannot decide.
     Any,
     /// A header has this value.
@@ -54,15 +54,15 @@ pub(crate) enum SkipStep {
 
 /// A selector, reduced to what a [`MessageSummary`] can decide.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SkipCondition {
-    pub(crate) steps: Vec<SkipStep>,
+pub struct SegmentSkipCondition {
+    pub(crate) steps: Vec<SegmentSkipStep>,
     pub(crate) names: Vec<Box<str>>,
 }
 
-impl SkipCondition {
+impl SegmentSkipCondition {
     /// Matches messages published at `from` or later, and before `until`.
     pub fn published(from: Wall, until: Wall) -> Self {
-        Self { steps: vec![SkipStep::Published { from, until }], names: Vec::new() }
+        Self { steps: vec![SegmentSkipStep::Published { from, until }], names: Vec::new() }
     }
 
     /// Whether the condition is valid: summaries contain timeline instants, so date conditions need the timeline
@@ -79,20 +79,22 @@ impl SkipCondition {
         for step in &self.steps {
             let mut pop = || stack.pop().unwrap_or((true, true));
             let value = match *step {
-                SkipStep::Any => (true, true),
-                SkipStep::Item { name, item } => (messages.may_have(name, item), true),
-                SkipStep::Range { name, low, high } => (messages.may_have_number(name, low, high), true),
-                SkipStep::Published { from, until } => (messages.may_be_from(from, until), true),
-                SkipStep::Not => {
+                SegmentSkipStep::Any => (true, true),
+                SegmentSkipStep::Item { name, item } => (messages.may_have(name, item), true),
+                SegmentSkipStep::Range { name, low, high } => {
+                    (messages.may_have_number(name, low, high), true)
+                }
+                SegmentSkipStep::Published { from, until } => (messages.may_be_from(from, until), true),
+                SegmentSkipStep::Not => {
                     let (is_true, is_false) = pop();
                     (is_false, is_true)
                 }
-                SkipStep::And => {
+                SegmentSkipStep::And => {
                     let one = pop();
                     let other = pop();
                     (one.0 && other.0, one.1 || other.1)
                 }
-                SkipStep::Or => {
+                SegmentSkipStep::Or => {
                     let one = pop();
                     let other = pop();
                     (one.0 || other.0, one.1 && other.1)
@@ -111,17 +113,17 @@ impl SkipCondition {
 
     /// The disjunction of the conditions; `None` if there are none, or it would be too long.
     pub fn any_of(conditions: impl IntoIterator<Item = Self>) -> Option<Self> {
-        conditions.into_iter().map(Some).reduce(|all, next| all?.join(next?, SkipStep::Or)).flatten()
+        conditions.into_iter().map(Some).reduce(|all, next| all?.join(next?, SegmentSkipStep::Or)).flatten()
     }
 
     /// The conjunction of both conditions.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         // Keep one condition alone if the conjunction is too long: it matches all that both match.
-        self.clone().join(other, SkipStep::And).unwrap_or(self)
+        self.clone().join(other, SegmentSkipStep::And).unwrap_or(self)
     }
 
-    fn join(mut self, other: Self, how: SkipStep) -> Option<Self> {
+    fn join(mut self, other: Self, how: SegmentSkipStep) -> Option<Self> {
         if self == other {
             return Some(self);
         }

@@ -2,7 +2,7 @@
 
 use crate::api;
 use crate::message::fields::DatedMessage;
-use crate::message::skip_condition::SkipCondition;
+use crate::message::skip_condition::SegmentSkipCondition;
 use crate::selector::{Field, Fields, Selector};
 
 /// A message in a queue, with how often it came back.
@@ -31,7 +31,7 @@ impl api::Selector for Selector {
         Selector::memory(self)
     }
 
-    fn skip_condition(&self) -> Option<SkipCondition> {
+    fn skip_condition(&self) -> Option<SegmentSkipCondition> {
         Selector::skip_condition(self)
     }
 }

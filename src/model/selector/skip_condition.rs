@@ -1,7 +1,9 @@
-//! Derives a selector's [`SkipCondition`].
+//! Derives a selector's [`SegmentSkipCondition`].
 
 use super::{Comparison, Literal, Op, Selector};
-use crate::message::skip_condition::{EmptySummary, QUEUE_HEADERS, STEPS_MAX, SkipCondition, SkipStep};
+use crate::message::skip_condition::{
+    EmptySummary, QUEUE_HEADERS, STEPS_MAX, SegmentSkipCondition, SegmentSkipStep,
+};
 use crate::message::values::{CanonicalValue, Number, bounds, name_hash};
 
 /// The longest header name that a skip condition tests.
@@ -42,14 +44,14 @@ impl<'a> Operand<'a> {
 
 impl Selector {
     /// The condition by which the store can skip segments; `None` if there is none.
-    pub fn skip_condition(&self) -> Option<SkipCondition> {
+    pub fn skip_condition(&self) -> Option<SegmentSkipCondition> {
         let mut builder = Builder::default();
         for op in &self.program {
             builder.take(op);
         }
         let whole = builder.pop();
         builder.condition(whole);
-        let condition = SkipCondition { steps: builder.steps, names: builder.names };
+        let condition = SegmentSkipCondition { steps: builder.steps, names: builder.names };
         (condition.steps.len() <= STEPS_MAX && !condition.may_match(&EmptySummary)).then_some(condition)
     }
 }
@@ -58,7 +60,7 @@ impl Selector {
 #[derive(Default)]
 struct Builder<'a> {
     stack: Vec<Operand<'a>>,
-    steps: Vec<SkipStep>,
+    steps: Vec<SegmentSkipStep>,
     names: Vec<Box<str>>,
 }
 
@@ -100,12 +102,12 @@ impl<'a> Builder<'a> {
             }
             Op::Like { .. } | Op::IsNull { .. } => {
                 self.pop();
-                self.step(SkipStep::Any)
+                self.step(SegmentSkipStep::Any)
             }
             Op::Not => {
                 let operand = self.pop();
                 self.condition(operand);
-                self.step(SkipStep::Not)
+                self.step(SegmentSkipStep::Not)
             }
             Op::And | Op::Or => {
                 let operands = [self.pop(), self.pop()];
@@ -113,13 +115,13 @@ impl<'a> Builder<'a> {
                 for operand in operands {
                     self.condition(operand);
                 }
-                self.step(if *op == Op::And { SkipStep::And } else { SkipStep::Or })
+                self.step(if *op == Op::And { SegmentSkipStep::And } else { SegmentSkipStep::Or })
             }
         };
         self.stack.push(result);
     }
 
-    fn step(&mut self, step: SkipStep) -> Operand<'a> {
+    fn step(&mut self, step: SegmentSkipStep) -> Operand<'a> {
         self.steps.push(step);
         Operand::Condition
     }
@@ -140,7 +142,7 @@ impl<'a> Builder<'a> {
         match operand {
             Operand::Condition => {}
             Operand::Name(name) => drop(self.equal(name, CanonicalValue::Bool(true))),
-            _ => drop(self.step(SkipStep::Any)),
+            _ => drop(self.step(SegmentSkipStep::Any)),
         }
     }
 
@@ -153,14 +155,14 @@ impl<'a> Builder<'a> {
 
     fn equal(&mut self, name: &str, value: CanonicalValue<'_>) -> Operand<'a> {
         let hash = self.name(name);
-        self.step(SkipStep::Item { name: hash, item: value.item(name) })
+        self.step(SegmentSkipStep::Item { name: hash, item: value.item(name) })
     }
 
     fn compare(&mut self, comparison: Comparison, left: Operand<'a>, right: Operand<'a>) -> Operand<'a> {
         let (name, value, comparison) = match (left, right) {
             (Operand::Name(name), value) => (name, value, comparison),
             (value, Operand::Name(name)) => (name, value, mirrored(comparison)),
-            _ => return self.step(SkipStep::Any),
+            _ => return self.step(SegmentSkipStep::Any),
         };
         match (comparison, value) {
             (Comparison::Equal, _) => match value.canonical() {
@@ -168,11 +170,11 @@ impl<'a> Builder<'a> {
                     self.equal(name, canonical);
                     if let Operand::Number(number) = value {
                         self.range(name, Some(number), Some(number));
-                        self.step(SkipStep::And);
+                        self.step(SegmentSkipStep::And);
                     }
                     Operand::Condition
                 }
-                None => self.step(SkipStep::Any),
+                None => self.step(SegmentSkipStep::Any),
             },
             (Comparison::Less | Comparison::LessOrEqual, Operand::Number(number)) => {
                 self.range(name, None, Some(number))
@@ -180,7 +182,7 @@ impl<'a> Builder<'a> {
             (Comparison::Greater | Comparison::GreaterOrEqual, Operand::Number(number)) => {
                 self.range(name, Some(number), None)
             }
-            _ => self.step(SkipStep::Any),
+            _ => self.step(SegmentSkipStep::Any),
         }
     }
 
@@ -190,7 +192,7 @@ impl<'a> Builder<'a> {
         let name = self.name(name);
         let low = low.map_or(i64::MIN, |low| bounds(low).1);
         let high = high.map_or(i64::MAX, |high| bounds(high).0);
-        self.step(SkipStep::Range { name, low, high })
+        self.step(SegmentSkipStep::Range { name, low, high })
     }
 
     fn between(
@@ -204,22 +206,22 @@ impl<'a> Builder<'a> {
             (Operand::Name(name), Operand::Number(low), Operand::Number(high)) if !negated => {
                 self.range(name, Some(low), Some(high))
             }
-            _ => self.step(SkipStep::Any),
+            _ => self.step(SegmentSkipStep::Any),
         }
     }
 
     fn is_in(&mut self, negated: bool, value: Operand<'a>, list: &'a [Literal]) -> Operand<'a> {
-        let Operand::Name(name) = value else { return self.step(SkipStep::Any) };
+        let Operand::Name(name) = value else { return self.step(SegmentSkipStep::Any) };
         if negated || list.is_empty() || list.len() > STEPS_MAX {
-            return self.step(SkipStep::Any);
+            return self.step(SegmentSkipStep::Any);
         }
         for (at, literal) in list.iter().enumerate() {
             match Operand::of(literal).canonical() {
                 Some(canonical) => self.equal(name, canonical),
-                None => self.step(SkipStep::Any),
+                None => self.step(SegmentSkipStep::Any),
             };
             if at > 0 {
-                self.step(SkipStep::Or);
+                self.step(SegmentSkipStep::Or);
             }
         }
         Operand::Condition

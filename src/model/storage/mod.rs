@@ -16,7 +16,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::memory::{PAGE_ENTRY_BYTES, ids_bytes};
-use crate::message::skip_condition::SkipCondition;
+use crate::message::skip_condition::SegmentSkipCondition;
 use crate::message::{DeliveryOptions, Message};
 use crate::time::Wall;
 
@@ -229,7 +229,7 @@ pub struct PageRequest {
     /// The most messages in the page.
     pub messages_max: u32,
     /// A filter: the store may leave out messages that cannot match it.
-    pub skip_condition: Option<Arc<SkipCondition>>,
+    pub skip_condition: Option<Arc<SegmentSkipCondition>>,
     /// Whether the request is for browsing, not for delivery.
     pub is_browse: bool,
 }

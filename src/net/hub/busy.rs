@@ -31,9 +31,9 @@ impl Busy {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct BusyPublishers(HashMap<ConnId, Busy>);
+pub(super) struct ThrottledPublishers(HashMap<ConnId, Busy>);
 
-impl BusyPublishers {
+impl ThrottledPublishers {
     pub(super) fn contains(&self, id: ConnId, now: Mono) -> bool {
         self.0.get(&id).is_some_and(|busy| busy.is_recent(now))
     }
@@ -76,7 +76,7 @@ mod tests {
 
     /// The half seconds at which a publisher is late that is blocked in each, and has reads of `bytes`.
     fn late(bytes: usize) -> Vec<u64> {
-        let mut busy = BusyPublishers::default();
+        let mut busy = ThrottledPublishers::default();
         let is_late = |half: &u64| {
             busy.record_read(ConnId(1), bytes, Mono(half * 500_000));
             busy.record_block(ConnId(1), true, Mono(half * 500_000))

@@ -8,7 +8,7 @@ use redb::{Durability, ReadableTable};
 use tidegate_model::{QueueId, Seq};
 
 use super::file::BacklogFile;
-use crate::cold::backlog_ids::{BacklogOwner, OWNER_KEY};
+use crate::cold::backlog_ids::{OWNER_KEY, OwningStore};
 use crate::cold::create::random_salt;
 use crate::cold::repack::RepackResult;
 use crate::cold::segment::{SegmentIndex, segment_key, split_key};
@@ -173,7 +173,7 @@ pub(crate) fn write_file_plan(
     file: &BacklogFile,
     file_plan: &BacklogFilePlan,
     all_parts: Option<&QueueExtents>,
-    owner: BacklogOwner,
+    owner: OwningStore,
     next_shared_block: u64,
 ) -> Result<(CheckpointResult, Vec<Option<RepackResult>>), StoreError> {
     let database = file.cold.access()?;

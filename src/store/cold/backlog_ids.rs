@@ -9,7 +9,7 @@ use tidegate_model::varint::{put_bytes, put_varint, take_bytes, take_varint};
 /// Key in the main file's meta table: the list of [`BacklogRecord`]s.
 pub(crate) const KNOWN_KEY: &str = "backlogs";
 
-/// Key in a backlog file's meta table: its [`BacklogOwner`].
+/// Key in a backlog file's meta table: its [`OwningStore`].
 pub(crate) const OWNER_KEY: &str = "owner";
 
 /// The first byte of both rows.
@@ -64,7 +64,7 @@ pub fn decode(raw: &[u8]) -> Option<Vec<BacklogRecord>> {
 
 /// The store to which a backlog file belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BacklogOwner {
+pub struct OwningStore {
     /// The salt of the main file.
     pub salt: u64,
     /// The serial of the main file's checkpoint for which the backlog file was last written.
@@ -74,7 +74,7 @@ pub struct BacklogOwner {
     pub referred: Option<u64>,
 }
 
-impl BacklogOwner {
+impl OwningStore {
     pub fn encode(self) -> Vec<u8> {
         let mut out = vec![VERSION];
         put_varint(&mut out, self.salt);
@@ -117,9 +117,9 @@ mod tests {
             assert_eq!(found.is_some(), cut == 1 || cut == whole, "{cut}");
         }
         for referred in [None, Some(0), Some(1 << 50)] {
-            let owner = BacklogOwner { salt: 5, serial: 1 << 40, referred };
-            assert_eq!(BacklogOwner::decode(&owner.encode()), Some(owner));
+            let owner = OwningStore { salt: 5, serial: 1 << 40, referred };
+            assert_eq!(OwningStore::decode(&owner.encode()), Some(owner));
         }
-        assert_eq!(BacklogOwner::decode(&[VERSION, 5]), None);
+        assert_eq!(OwningStore::decode(&[VERSION, 5]), None);
     }
 }

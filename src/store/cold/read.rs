@@ -7,7 +7,7 @@ use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable};
 use tidegate_model::limits::READ_CACHE_BYTES;
 use tidegate_model::memory::{PAGE_ENTRY_BYTES, ids_bytes};
-use tidegate_model::message::skip_condition::SkipCondition;
+use tidegate_model::message::skip_condition::SegmentSkipCondition;
 use tidegate_model::storage::PageEntry;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::{Message, QueueId, Seq};
@@ -66,7 +66,7 @@ pub struct ColdQuery {
     /// The most messages to return.
     pub messages_max: usize,
     /// A selector's condition. Messages that cannot match it may be left out.
-    pub skip_condition: Option<Arc<SkipCondition>>,
+    pub skip_condition: Option<Arc<SegmentSkipCondition>>,
     /// The headers that new filters are to index.
     pub indexed: Option<Arc<IndexedHeaders>>,
 }
@@ -105,7 +105,7 @@ struct CachedSegment {
     /// The buckets that are decoded.
     buckets: BucketMask,
     /// The skip condition whose possible matches are all decoded; `None` if the whole segment is decoded.
-    skip_condition: Option<Arc<SkipCondition>>,
+    skip_condition: Option<Arc<SegmentSkipCondition>>,
     entries: Arc<Vec<StoredEntry>>,
     /// The memory of `entries`, in bytes.
     memory: usize,

@@ -313,7 +313,7 @@ impl<'tx> WriteTables<'tx> {
     pub(crate) fn write_shares(&mut self) -> Result<(), StoreError> {
         for shared_block in self.shares.shared_blocks() {
             let references = self.references.get(&shared_block.id).copied().unwrap_or(0);
-            assert!(references > 0, "a pack is made for segments of this checkpoint");
+            assert!(references > 0, "a shared block is made for segments of this checkpoint");
             let row = encode_share(references, shared_block.bytes());
             self.share.insert(shared_block.id, row.as_slice()).map_err(redb_error("write"))?;
         }

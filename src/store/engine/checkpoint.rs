@@ -94,8 +94,8 @@ fn finish(
     shared.cold.region().space().record_pages(count);
     written.record_follow_up(shared.cold.region().space(), &mut hot);
     hot.finish(snapshot.point, &written.queues);
-    if let Some(packing) = snapshot.repacking {
-        hot.forget_repacked(packing, &written.repacked);
+    if let Some(repacking) = snapshot.repacking {
+        hot.forget_repacked(repacking, &written.repacked);
     }
     drop(hot);
     add(&shared.counters.checkpoints, 1);

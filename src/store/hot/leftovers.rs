@@ -41,7 +41,7 @@ impl CheckpointLeftovers {
 
     /// A checkpoint begins. Each one sweeps, but only that of an idle store repacks for the sake of room.
     pub(super) fn begin(&mut self, snapshot: &CheckpointSnapshot) {
-        let repacks_for_room = snapshot.repacking.is_some_and(|packing| !packing.full_too);
+        let repacks_for_room = snapshot.repacking.is_some_and(|repacking| !repacking.full_too);
         self.may_repack = !repacks_for_room && (self.may_repack || snapshot.dead_bytes > 0);
         self.may_sweep = false;
         self.has_skipped = false;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tidegate_model::Random;
-use tidegate_model::message::skip_condition::SkipCondition;
+use tidegate_model::message::skip_condition::SegmentSkipCondition;
 use tidegate_model::selector::Selector;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::storage::*;
@@ -50,7 +50,7 @@ fn search(
     run: &mut Driver,
     queue: u32,
     selector: &Selector,
-    probe: Option<SkipCondition>,
+    probe: Option<SegmentSkipCondition>,
 ) -> (Vec<Seq>, usize) {
     let tail = run.tail(queue);
     search_until(run, queue, tail, selector, probe)
@@ -62,7 +62,7 @@ fn search_until(
     queue: u32,
     tail: Seq,
     selector: &Selector,
-    probe: Option<SkipCondition>,
+    probe: Option<SegmentSkipCondition>,
 ) -> (Vec<Seq>, usize) {
     let mut found = vec![];
     let mut looked = 0;
@@ -299,7 +299,8 @@ fn the_last_hour_is_read_and_little_else(path: &std::path::Path, count: u64) {
     let mut run = Driver::open(options(path)).unwrap();
     let read = |run: &Driver| run.store.counters().segments_read.load(Ordering::Relaxed);
     let every = Selector::parse(&format!("timestamp >= {since}")).unwrap();
-    let (found, _) = search(&mut run, 1, &every, Some(SkipCondition::published(Wall(since), Wall(u64::MAX))));
+    let (found, _) =
+        search(&mut run, 1, &every, Some(SegmentSkipCondition::published(Wall(since), Wall(u64::MAX))));
     assert_eq!(found, expected);
     let searched = read(&run);
     drop(run);

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tidegate_model::Random;
-use tidegate_model::message::skip_condition::SkipCondition;
+use tidegate_model::message::skip_condition::SegmentSkipCondition;
 use tidegate_model::storage::*;
 use tidegate_model::{BrokerConfig, DeliveryOptions, Message, MessageHead, Qos, Wall};
 
@@ -290,7 +290,12 @@ impl Driver {
     }
 
     /// As large as those of consumers that choose.
-    pub fn page_for(&mut self, queue: u32, from: Seq, skip_condition: Option<Arc<SkipCondition>>) -> Page {
+    pub fn page_for(
+        &mut self,
+        queue: u32,
+        from: Seq,
+        skip_condition: Option<Arc<SegmentSkipCondition>>,
+    ) -> Page {
         self.load(PageRequest {
             queue: QueueId(queue),
             from,

@@ -17,7 +17,7 @@ use super::deliver::acks::AckOutcome;
 use super::deliver::qos0_delivery;
 use super::named::dead_letters::{DeadLetterOutcome, DeadLetterReason};
 use crate::journal::CommitPoint;
-use crate::placement::Placements;
+use crate::placement::ShardPlacements;
 use crate::retained::Qos0Deferral;
 use crate::router::{Route, Sink};
 use crate::session::in_flight::DeliverySlot;
@@ -39,7 +39,7 @@ impl Dispatcher {
         &mut self.ids
     }
 
-    pub(crate) fn placements_mut(&mut self) -> &mut Placements {
+    pub(crate) fn placements_mut(&mut self) -> &mut ShardPlacements {
         &mut self.placements
     }
 

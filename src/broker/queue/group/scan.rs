@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tidegate_model::message::fields::DatedMessage;
-use tidegate_model::message::skip_condition::SkipCondition;
+use tidegate_model::message::skip_condition::SegmentSkipCondition;
 use tidegate_model::{Seq, Wall};
 
 use super::{Consumer, DeliveryConditions, Group, Member};
@@ -31,7 +31,7 @@ pub(crate) enum ScanAction {
 }
 
 /// A page that scanners need: its first sequence number, and an optional filter for the store.
-pub(crate) type ScanPage = (Seq, Option<Arc<SkipCondition>>);
+pub(crate) type ScanPage = (Seq, Option<Arc<SegmentSkipCondition>>);
 
 impl Consumer {
     /// Everything below this number is scanned, or is in memory.
@@ -185,8 +185,8 @@ impl Group {
                 );
             }
         }
-        let skip_conditions: Option<Vec<SkipCondition>> = skip_conditions.into_iter().collect();
-        Some((from, skip_conditions.and_then(SkipCondition::any_of).map(Arc::new)))
+        let skip_conditions: Option<Vec<SegmentSkipCondition>> = skip_conditions.into_iter().collect();
+        Some((from, skip_conditions.and_then(SegmentSkipCondition::any_of).map(Arc::new)))
     }
 
     /// The scanners that continue in the page of `queue` which covers `range`.
