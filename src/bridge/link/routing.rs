@@ -102,9 +102,10 @@ impl Link {
             return;
         }
 
-        self.window.hold_low();
         if is_unmetered {
             self.window.release_low();
+        } else {
+            self.window.hold_low();
         }
         if let Some(packer) = &mut self.packer {
             packer.set_holds_low(!is_unmetered);

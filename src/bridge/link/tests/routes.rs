@@ -249,6 +249,21 @@ fn held_messages_let_others_pass_and_leave_in_order_with_those_that_were_in_flig
 }
 
 #[test]
+fn a_suspect_of_low_priority_is_isolated_on_an_unmetered_link() {
+    let mut link = connected(holding(), WIFI);
+    for n in 1..=3 {
+        picture(&mut link, n, 10);
+    }
+    assert_eq!(sends(&mut link, 0).len(), 3);
+
+    lost(&mut link, "reset", 0);
+    assert_eq!(link.poll_transport(), Some(TransportCommand::Close));
+    link.handle_timeout(at(10 * SECOND));
+    connect_over(&mut link, WIFI, 10 * SECOND);
+    assert_eq!(sends(&mut link, 10 * SECOND).len(), 1);
+}
+
+#[test]
 fn no_pack_of_held_messages_is_made() {
     let pack = Some(PackConfig {
         topic: "s/pack".into(),

@@ -25,9 +25,14 @@ impl Window {
         }
     }
 
-    /// Queues the held deliveries for sending. Call [`hold_low`](Self::hold_low) first, so that no newer one is
-    /// ahead of them.
+    /// Queues the held deliveries for sending, ahead of newer ones. If none is held, the deliveries of low priority
+    /// keep their failures, so the search for a rejected message goes on across reconnects.
     pub(crate) fn release_low(&mut self) {
+        if !self.has_held() {
+            return;
+        }
+
+        self.hold_low();
         debug_assert!(
             self.waiting[Priority::Low as usize] <= 1,
             "I3: at most a placeholder is ahead of them"
