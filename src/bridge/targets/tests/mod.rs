@@ -167,6 +167,18 @@ fn a_primary_that_comes_and_goes_must_answer_twice_as_long_each_time_up_to_an_ho
 }
 
 #[test]
+fn a_failed_return_does_not_shorten_a_configured_wait_of_more_than_an_hour() {
+    let back_after_millis = 2 * BACK_AFTER_MILLIS_MAX;
+    let mut failover = at_standby(&LinkConfig { back_after_millis, ..config(2) }, SessionPresence::Kept);
+    let now = at(probe_until_returning(&mut failover, 200 * SECOND));
+    failover.next_return_step(true, now);
+
+    assert_eq!(failover.poll_health_check(now), Some(HealthCheckDepth::Login));
+    failover.record_health_check(false, now);
+    assert_eq!(failover.back_after_millis(), back_after_millis);
+}
+
+#[test]
 fn a_standby_that_does_not_know_the_session_of_primary_gets_a_short_one() {
     let failover = at_standby(&config(2), SessionPresence::New);
     assert_eq!(failover.session_mode(), SessionMode::Short);
