@@ -492,6 +492,27 @@ fn a_qos_0_message_of_a_client_that_cannot_wait_leaves_behind_the_commit() {
 }
 
 #[test]
+fn a_qos_0_message_stays_behind_the_commit_for_subscribers_that_follow_a_bound_queue() {
+    let mut rig =
+        rig_with(vec![QueueDef { name: "jobs".into(), bind: vec!["t".into()], ..QueueDef::default() }]);
+    let [worker, member, publisher] = ["w", "m", "p"].map(|client| rig.transient(client));
+    rig.subscribe(worker, QUEUE, Qos::AtMostOnce);
+    rig.subscribe(member, "$share/g/t", Qos::AtMostOnce);
+
+    rig.begin(publisher, T);
+    let message = rig.message("t", "1", Qos::AtMostOnce, false);
+    rig.act(publisher, T, TransactionAction::Publish(message));
+    rig.act_publish(publisher, T, OTHER, "durable");
+    rig.auto = false;
+    rig.send(publisher, ClientCommand::Commit { tag: ReplyTag(9), transaction: T });
+
+    rig.send(publisher, light(&rig, "2"));
+    rig.settle_store();
+    assert_eq!(rig.payloads(worker), ["1", "2"]);
+    assert_eq!(rig.payloads(member), ["1", "2"]);
+}
+
+#[test]
 fn nobody_waits_behind_a_commit_that_writes_nothing() {
     let (mut rig, subscriber, publisher) = light_transaction();
     rig.auto = false;

@@ -159,9 +159,14 @@ impl Dispatcher {
         if self.journal.atomic_step().is_some() || !waits {
             return self.deliver_unqueued(key, message, options);
         }
-        self.qos0_order.sending = Some(joined);
+
+        // Save and restore the state: this can run within a publish, whose later subscribers must still wait
+        // for its publisher's commit.
+        let Qos0Ordering { sending, delivered, .. } = self.qos0_order;
+        self.qos0_order.sending = Some(joined.and(sending.unwrap_or(CommitPoint::PAST)));
         self.deliver_unqueued(key, message, options);
-        self.qos0_order.end_message();
+        self.qos0_order.sending = sending;
+        self.qos0_order.delivered = delivered;
     }
 
     /// Discards the pending batch of writes, all of which were cancelled. The transactions in it then wait
