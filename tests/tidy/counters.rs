@@ -7,7 +7,7 @@ use super::{caught, finding, hold};
 
 /// The structs that count, each with the names under which it is read.
 const COUNTERS: [(&str, &str, &[&str]); 3] = [
-    ("src/broker/dispatch/observe/stats.rs", "Stats", &["stats"]),
+    ("src/broker/dispatch/observe/stats.rs", "BrokerStats", &["stats"]),
     ("src/net/traffic.rs", "Traffic", &["seen"]),
     ("src/model/status/queue_figures.rs", "QueueCounters", &["counters"]),
 ];

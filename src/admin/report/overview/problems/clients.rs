@@ -315,7 +315,7 @@ pub(crate) fn rejections_headline(facts: &OverviewFacts, now: u64) -> Option<(St
             format!("{at_least}{} cannot connect", counted(count, "client", "clients"))
         }
         _ if latest.cause == RejectionCause::Stalled => "A stalled client was disconnected".to_owned(),
-        // Say "cannot retain" and not "rejects": the message may still have been delivered.
+        // Report only the failure to retain, and no rejection: the message may still have been delivered.
         _ if matches!(latest.cause, RejectionCause::RetainedFull | RejectionCause::RetainedTooLarge) => {
             "This gateway cannot retain some messages".to_owned()
         }
