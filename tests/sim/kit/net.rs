@@ -189,11 +189,14 @@ impl Net {
         socket
     }
 
-    /// Counts IP bytes from this end and to it, unless they are free.
+    /// Counts IP bytes from this end and to it, unless they are free, or no link carries them.
     fn carry(&mut self, socket: Socket, [from, to]: [u64; 2]) {
         let connection = self.connections.get_mut(&socket.connection).unwrap();
         let Some(host) = connection.uplink else { return };
-        if self.uplinks[host].is_wifi_free && connection.interface == Some(interfaces::WIFI) {
+        let uplink = &self.uplinks[host];
+        let is_free = uplink.is_wifi_free && connection.interface == Some(interfaces::WIFI);
+        let has_lost_address = uplink.interface.is_some() && connection.interface.is_none();
+        if is_free || has_lost_address {
             return;
         }
         connection.wire_bytes[socket.side] += from;
