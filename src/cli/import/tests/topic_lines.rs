@@ -43,6 +43,13 @@ fn only_the_topics_for_which_mosquitto_queues_nothing_are_best_effort() {
 }
 
 #[test]
+fn the_advice_for_a_both_line_without_a_qos_keeps_its_inbound_direction() {
+    let warnings = imported("connection up\naddress a.example\ntopic a both\n").0.report.warnings().concat();
+    assert!(warnings.contains("`both 1`") && warnings.contains("`both 0`"), "{warnings}");
+    assert!(!warnings.contains("`out "), "{warnings}");
+}
+
+#[test]
 fn a_line_without_a_qos_is_said_to_queue() {
     for (line, is_warned_of) in [("topic a out", true), ("topic a out 0", false), ("topic a out 1", false)] {
         let import = imported(&format!("connection up\naddress a.example\n{line}\n")).0;
