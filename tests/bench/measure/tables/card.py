@@ -93,8 +93,8 @@ def measure(bench: Bench) -> Table:
 
     outage = {gateway.title(): wear for (gateway, case), wear in zip(runs, wears) if case is OUTAGE}
     headlines = [
-        # This count ends before a checkpoint, and before Mosquitto saves. Only the long outage gives that figure.
-        (HEADLINE, dict.fromkeys(outage, "not measured")),
+        # Leave this row for the long outage to fill: this count ends before a checkpoint, and before Mosquitto saves.
+        (HEADLINE, dict.fromkeys(outage, "")),
         ("acknowledged after", {title: _wait(wear) for title, wear in outage.items()}),
     ]
     return Table(markdown(head, rows), headlines)

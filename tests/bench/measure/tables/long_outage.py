@@ -3,10 +3,14 @@
 tidegate moves its backlog out of the write-ahead log at a checkpoint, every few minutes. So the count runs from
 the end of one checkpoint to the end of a later one. A window of a fixed length would hold one checkpoint more
 or less, depending on where it begins. A *round* is the time between two checkpoints.
+
+Mosquitto writes its whole queue at each save, so its figure is that of the first day: it gets the readings of two
+intervals at once, saves after each, and the growth is extrapolated.
 """
 
 import itertools
 import json
+import signal
 import time
 from collections.abc import Callable
 from functools import partial
@@ -17,7 +21,7 @@ from ..devices import Devices, Publishing
 from ..gateways import Gateway, Tidegate
 from ..jobs import Job
 from ..site import Site, open_site
-from ..system import NotMeasured, run
+from ..system import NotMeasured, run, wait_for
 from ..table import Bench, Table, figure
 from ..uplink import LTE
 from . import card
@@ -31,6 +35,8 @@ NATS_ROUND_SECONDS = 720
 # With 50 readings a second, a checkpoint comes every four minutes.
 CHECKPOINT_WAIT_SECONDS_MAX = 900
 POLL_SECONDS = 2
+# Mosquitto's default `autosave_interval`.
+AUTOSAVE_SECONDS = 1800
 
 
 class Count(NamedTuple):
@@ -68,6 +74,7 @@ def start(bench: Bench) -> Callable[[], Table]:
     """Returns the function that waits for the table."""
     jobs = {gateway.title(): Job(partial(_outage, bench, gateway)) for gateway in bench.in_long_outage()}
     lazy_job = Job(partial(_outage, bench, bench.relaxed, lazytime=True))
+    mosquitto_job = Job(partial(_mosquittos_first_day, bench))
 
     def finish() -> Table:
         outages = {title: job.result() for title, job in jobs.items()}
@@ -78,10 +85,12 @@ def start(bench: Bench) -> Callable[[], Table]:
         steady = {title: outage.steady for title, outage in outages.items()}
         a_day = {title: card.gigabytes(window.bytes_per_day()) for title, window in steady.items()}
         a_reading = {title: figure(round(window.bytes_per_reading())) for title, window in steady.items()}
+        headline = {title: f"{gigabytes} GB" for title, gigabytes in a_day.items()}
+        headline[bench.mosquitto.title()] = f"{card.gigabytes(mosquitto_job.result())} GB on the first day"
         columns = [
             (card.PER_READING, a_reading),
             (card.PER_DAY, a_day),
-            (card.HEADLINE, {title: f"{gigabytes} GB" for title, gigabytes in a_day.items()}),
+            (card.HEADLINE, headline),
         ]
         saving = f"from {a_day[bench.relaxed.title()]} to {card.gigabytes(lazy.steady.bytes_per_day())} GB"
         return Table(_paragraph(bench, outages), columns, [(LAZYTIME, saving)])
@@ -140,6 +149,32 @@ def _outage(bench: Bench, gateway: Gateway, lazytime: bool = False) -> Outage:
 
     rounds = [window(begin, end) for begin, end in itertools.pairwise(ends)]
     return Outage(window(early[0], early[1]), window(ends[0], ends[-1]), rounds)
+
+
+def _mosquittos_first_day(bench: Bench) -> float:
+    """The bytes of all saves in the first day of an outage."""
+    sensors = [readings.of_sensor(number) for number in range(readings.SENSORS)]
+    each_second = itertools.chain.from_iterable(zip(*sensors))
+    interval_readings = readings.SENSORS * bench.size(AUTOSAVE_SECONDS, quick=20)
+    saves = []
+    with open_site(bench.mosquitto, LTE) as site:
+        client = site.client()
+        for _ in range(2):
+            client.flood(itertools.islice(each_second, interval_readings))
+            saves.append(_bytes_of_save(site))
+
+    first, second = saves
+    return sum(first + (second - first) * earlier for earlier in range(card.DAY_SECONDS // AUTOSAVE_SECONDS))
+
+
+def _bytes_of_save(site: Site) -> int:
+    """Mosquitto saves at SIGUSR1: it writes a new file, and renames it."""
+    database = site.card.folder / "mosquitto.db"
+    size = database.stat().st_size if database.exists() else 0
+    before = _count_after_flush(site)
+    site.broker.child.send_signal(signal.SIGUSR1)
+    wait_for("Mosquitto to save", lambda: database.exists() and database.stat().st_size > size)
+    return _count_after_flush(site).bytes_written - before.bytes_written
 
 
 def _count(site: Site) -> Count:
