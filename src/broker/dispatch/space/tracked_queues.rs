@@ -84,6 +84,10 @@ struct Progress {
 }
 
 impl TrackedQueues {
+    pub(super) fn count(&self) -> usize {
+        self.all.len()
+    }
+
     pub(super) fn keys(&self) -> impl Iterator<Item = QueueKey> {
         self.all.keys().copied()
     }
