@@ -6,7 +6,7 @@ use crate::types::{PacketType, Version};
 use thiserror::Error;
 
 /// Why bytes from the peer are not an acceptable packet. Missing bytes are not an error: see
-/// [`crate::Decoded`].
+/// [`crate::DecodeOutcome`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The bytes cannot be parsed (MQTT 5.0, 1.2, "Malformed Packet").

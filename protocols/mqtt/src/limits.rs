@@ -39,7 +39,7 @@ pub struct ConnectionLimits {
     /// Time in milliseconds from the opening of the connection to its acceptance.
     pub login_ms_max: u32,
     /// Most inbound PUBLISH packets of QoS 1 and 2 without a final acknowledgement, at least 1: Receive
-    /// Maximum of MQTT 5.0. A client that sends more is [blocked](crate::Received::Blocked), unless it speaks
+    /// Maximum of MQTT 5.0. A client that sends more is [blocked](crate::ReceiveOutcome::Blocked), unless it speaks
     /// MQTT 5.0 and all of them have QoS 2.
     pub in_flight_publishes_max: u16,
     /// Most inbound identifiers that a client before MQTT 5.0 has in use, unreleased QoS 2 messages included.

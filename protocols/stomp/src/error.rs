@@ -5,7 +5,7 @@ use crate::types::{Command, Version};
 use thiserror::Error;
 
 /// Why bytes from the peer are not an acceptable frame. Missing bytes are not an error: see
-/// [`crate::Decoded`].
+/// [`crate::DecodeOutcome`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The bytes cannot be parsed.

@@ -28,7 +28,7 @@ impl DecodeLimits {
         body_bytes_max: u32::MAX,
     };
 
-    /// Bytes of the largest frame: [`crate::Decoded::Incomplete`] never asks for more.
+    /// Bytes of the largest frame: [`crate::DecodeOutcome::Incomplete`] never asks for more.
     pub const fn frame_bytes_max(&self) -> u64 {
         let command = self.command_bytes_max as u64 + 2;
         let body =
@@ -65,7 +65,7 @@ pub struct ConnectionLimits {
     /// Time in milliseconds that a closing connection waits for receipts of earlier frames.
     pub closing_ms_max: u32,
     /// Most receipts that are asked for and not written; more are back-pressure
-    /// ([`crate::Received::Blocked`]).
+    /// ([`crate::ReceiveOutcome::Blocked`]).
     pub receipts_max: u16,
     /// Bytes of their identifiers beyond which there is back-pressure. One identifier may exceed them.
     pub receipt_bytes_max: u32,

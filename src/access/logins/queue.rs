@@ -4,7 +4,7 @@
 //! which publishes before its CONNACK. Equal logins are decided in the order of their arrival. Otherwise an
 //! earlier run would take the session from a later one, and replace its retained message.
 //!
-//! Bounds: the [`Gate`](super::Gate) checks [`len`](LoginQueue::len) and [`bytes`](LoginQueue::bytes) before it
+//! Bounds: the [`LoginGate`](super::LoginGate) checks [`len`](LoginQueue::len) and [`bytes`](LoginQueue::bytes) before it
 //! adds a login, and limits the jobs.
 
 use std::collections::VecDeque;

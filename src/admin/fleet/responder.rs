@@ -1,7 +1,7 @@
 //! Responds to remote requests that arrive through a bridge.
 //!
 //! They are forwarded to this process's admin interface. Only read-only paths are allowed, and payloads are
-//! removed from the response. Bound: `ANSWER_BYTES_MAX`.
+//! removed from the response. Bound: `RESPONSE_BYTES_MAX`.
 
 use std::path::Path;
 

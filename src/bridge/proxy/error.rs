@@ -14,7 +14,7 @@ pub enum ProxyError {
     /// A name, user name or password does not fit into a SOCKS5 request.
     #[error("{0} exceeds the SOCKS5 limit of {TEXT_BYTES_MAX} bytes")]
     FieldTooLong(&'static str),
-    /// The response exceeds [`ANSWER_BYTES_MAX`](super::ANSWER_BYTES_MAX).
+    /// The response exceeds [`RESPONSE_BYTES_MAX`](super::RESPONSE_BYTES_MAX).
     #[error("the proxy's response is too long: is it a proxy? Check the address and the port in `proxy`")]
     ResponseTooLong,
     /// Bytes follow the response, although the client speaks first.

@@ -1,8 +1,9 @@
 //! Requests that a central broker sends to this gateway through a bridge.
 //!
-//! A request comes in as a message to [`FLEET_REQUEST_TOPIC`](tidegate_model::link::FLEET_REQUEST_TOPIC), which no client can send and no client
-//! gets. The driver takes it and responds with [`Broker::respond_to_request`](crate::Broker::respond_to_request): the response
-//! goes only to the bridge that brought the request. Neither is ever stored.
+//! A request comes in as a message to [`FLEET_REQUEST_TOPIC`](tidegate_model::bridge::FLEET_REQUEST_TOPIC), which no
+//! client can send and no client gets. The driver takes it and responds with
+//! [`Broker::respond_to_request`](crate::Broker::respond_to_request): the response goes only to the bridge that
+//! brought the request. Neither is ever stored.
 //!
 //! Bounds: `REQUESTS_MAX` requests of `REQUEST_BYTES_MAX`.
 

@@ -3,8 +3,8 @@
 //! The messages of a large transaction are not in memory at its commit. So each is summed up when it is checked,
 //! and the sums are checked again at the commit: the queues may have filled since.
 //!
-//! Bound: one entry for each queue that [limits transactions](crate::queue::Queue::limits_transactions). It counts towards the
-//! memory of transactions.
+//! Bound: one entry for each queue that [limits transactions](crate::queue::Queue::limits_transactions). It counts
+//! towards the memory of transactions.
 
 use std::collections::BTreeMap;
 

@@ -37,7 +37,7 @@ pub trait DatabaseFile {
 /// Why a file is not read at all, or no further. The text follows the name of the file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The [`Source`] has failed.
+    /// The [`DatabaseFile`] has failed.
     #[error("cannot be read: {0}")]
     Source(String),
     /// Another version of Mosquitto has written the file.

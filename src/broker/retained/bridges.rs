@@ -2,7 +2,8 @@
 //! messages to resend. [`sync`](super::sync) has the rules.
 //!
 //! A round of resends is [`start_resend`](RetainedMessages::start_resend), and then
-//! [`poll_resend`](RetainedMessages::poll_resend) and [`resent`](RetainedMessages::resent) in turns, until no message is left.
+//! [`poll_resend`](RetainedMessages::poll_resend) and [`resent`](RetainedMessages::resent) in turns, until no message
+//! is left.
 
 use std::ops::Range;
 

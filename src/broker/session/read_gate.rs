@@ -9,9 +9,9 @@
 //! | a shared subscription or a named queue, to the member whose turn it is | [`Session::may_take`] |
 //! | a named queue, to a consumer with a selector or to a browser | [`Session::may_read_from_queue`] |
 //!
-//! Matching the rules for each message is costly. So [`Access`](crate::dispatch::subscriptions::access::Access) works out in
-//! advance whether the session may read all that can reach it (`filtered`), and which groups it may not read
-//! as a whole (`suspended`).
+//! Matching the rules for each message is costly. So
+//! [`AccessControl`](crate::dispatch::subscriptions::access::AccessControl) works out in advance whether the session
+//! may read all that can reach it (`filtered`), and which groups it may not read as a whole (`suspended`).
 
 use tidegate_model::{GroupKey, Message};
 

@@ -75,7 +75,7 @@ pub struct QueueTotals {
     pub spilled: u64,
 }
 
-/// The part of [`Traffic::dropped`](super::Traffic::dropped) or [`QueueStatus::dropped`] that full queues
+/// The part of [`TrafficCounters::dropped`](super::TrafficCounters::dropped) or [`QueueStatus::dropped`] that full queues
 /// have dropped.
 pub fn dropped_when_full(dropped: &CountsByCause) -> u64 {
     ["queue_full_oldest", "queue_full_newest"].iter().filter_map(|cause| dropped.get(*cause)).sum()

@@ -1,6 +1,6 @@
 //! Why acknowledged messages end undelivered outside the ledgers of the bridges.
 
-/// A key of [`Traffic::undelivered`](super::Traffic::undelivered).
+/// A key of [`TrafficCounters::undelivered`](super::TrafficCounters::undelivered).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UndeliveredCause {
     /// A persistent session, a shared subscription or an `auto-delete` queue ended with a backlog.

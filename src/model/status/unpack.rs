@@ -44,7 +44,7 @@ pub struct UnpackStatus {
     pub incomplete_dropped: u64,
     /// Pack topics tracked for duplicate detection.
     pub topics: u64,
-    /// Memory for duplicate detection and for pieces, in bytes. [`Memory`](super::Memory) shows it.
+    /// Memory for duplicate detection and for pieces, in bytes. [`MemoryUsage`](super::MemoryUsage) shows it.
     #[serde(skip)]
     pub memory_bytes: u64,
 }

@@ -295,7 +295,7 @@ pub enum Capacity {
     /// The store accepts new messages.
     #[default]
     Free,
-    /// Even the [`Room::reserve`] is used up: submit no new message; settling, deleting and loading go on.
+    /// Even the [`MessageSpace::reserve`] is used up: submit no new message; settling, deleting and loading go on.
     Full,
 }
 
@@ -324,7 +324,7 @@ impl MessageSpace {
     }
 }
 
-/// What a message of this [`Message::size`] takes of a [`Room`] if it does not compress: its part of a page,
+/// What a message of this [`Message::size`] takes of a [`MessageSpace`] if it does not compress: its part of a page,
 /// or its pages.
 #[inline]
 pub fn disk_bytes(size: u32) -> u64 {
@@ -352,7 +352,7 @@ pub enum StoreEvent {
     /// full, because its queues continue in the main file.
     Backlog(u8, Capacity),
     /// The room of a backlog file, or with `None` of the main file, has changed. An unavailable file has
-    /// none. This event precedes the [`Committed`] for the messages that it counts.
+    /// none. This event precedes the [`CommitReceipt`] for the messages that it counts.
     Room(Option<u8>, Option<MessageSpace>),
     /// The disk space of each queue that is not nearly empty, measured anew. It comes only while a file is half full.
     Footprints(Vec<footprint::QueueFootprint>),

@@ -6,7 +6,7 @@
 //! 2. [`Connection::receive`] with the bytes that have arrived, again and again: after an event, hand over
 //!    the rest (`input[consumed..]`) at once; after `Incomplete` or `Blocked`, the same bytes with more
 //!    behind them.
-//! 3. After [`Event::Connect`]: [`Connection::accept`] or [`Connection::refuse`], with extended
+//! 3. After [`Event::Connect`]: [`Connection::accept`] or [`Connection::reject_login`], with extended
 //!    authentication any number of [`Connection::authenticate`] before. Until then `receive` reports
 //!    `Blocked` for what the client sends ahead `[MQTT-3.1.4-5]`. A resumed session calls
 //!    [`Connection::seed_inbound`] right before `accept`.

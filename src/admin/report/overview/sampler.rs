@@ -391,7 +391,7 @@ impl OverviewSampler {
     }
 }
 
-/// See [`super::Flow::out_per_s`].
+/// See [`super::FlowView::out_per_s`].
 fn sent(status: &Status) -> u64 {
     match status.links.is_empty() {
         true => status.traffic.messages_out.iter().sum(),

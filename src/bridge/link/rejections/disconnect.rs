@@ -121,8 +121,8 @@ impl RejectionTracker {
             && !self.connection.is_alone
     }
 
-    /// Whether the broker has acknowledged or rejected a later message but not this one, as a broker does that silently drops
-    /// what it does not accept.
+    /// Whether the broker has acknowledged or rejected a later message but not this one, as a broker does that
+    /// silently drops what it does not accept.
     fn is_passed_over(&self, tag: MessageTag, window: &Window) -> bool {
         window.sent(tag).is_some_and(|entry| entry.sequence() < self.connection.newest_acked)
     }

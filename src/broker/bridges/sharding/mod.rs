@@ -2,7 +2,7 @@
 //!
 //! Each has a session of its own, `$bridge/dc/a`, with the subscriptions of all rules, and a message joins
 //! the queue of the one broker that its topic belongs to by the list *in force*
-//! ([`placement`](tidegate_model::link::placement)). How the list changes is told in `change`.
+//! ([`placement`](tidegate_model::bridge::placement)). How the list changes is told in `change`.
 //!
 //! A plain bridge is a list with one broker that has no name and the queue `$bridge/dc`. So a plain bridge
 //! can get more brokers, and back, without losing anything or its order. Nothing of this costs a plain bridge

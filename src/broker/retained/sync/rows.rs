@@ -1,4 +1,4 @@
-//! The rows of [`Space::Broker`](tidegate_model::storage::Space::Broker).
+//! The rows of [`RowSpace::Broker`](tidegate_model::storage::RowSpace::Broker).
 //!
 //! ```text
 //! retained/b/<bridge>                            version | rules | list in force | central brokers | links |

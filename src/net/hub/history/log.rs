@@ -1,5 +1,5 @@
 //! Writes to the log which devices were here and when they went offline, because the records of
-//! [`History`](super::History) end with the process.
+//! [`ClientHistory`](super::ClientHistory) end with the process.
 //!
 //! The log may lie on flash, so the rate of lines is bounded. A loss that is not logged at once stays marked
 //! in its record, and is logged later if the device is still offline.

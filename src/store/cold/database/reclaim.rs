@@ -1,6 +1,6 @@
 //! Returns the blocks of redb's free pages to the disk: as holes, or by a shorter file.
 //!
-//! [`Space`](crate::media::space::Space) decides how many. Invariant: no page that a commit needs is touched.
+//! [`FileSpace`](crate::media::space::FileSpace) decides how many. Invariant: no page that a commit needs is touched.
 
 use std::io;
 use std::ops::Range;
