@@ -78,7 +78,8 @@ impl<'a> QueueFigures<'a> {
         self.paused |= part.paused;
         self.waiting_since = self.waiting_since.into_iter().chain(part.waiting_since).min();
 
-        let (sum, part) = (&mut self.counters, &part.counters);
+        let sum = &mut self.counters;
+        let part = &part.counters;
         sum.enqueued += part.enqueued;
         sum.restored += part.restored;
         sum.delivered += part.delivered;

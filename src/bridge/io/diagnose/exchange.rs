@@ -99,8 +99,8 @@ impl<'a> TestExchange<'a> {
         let outcome = async {
             loop {
                 match self.next(&mut connection).await {
-                    UpstreamOutcome::LoginAccepted(terms) => {
-                        connection.is_resumed = terms.session_presence == SessionPresence::Kept;
+                    UpstreamOutcome::LoginAccepted(capabilities) => {
+                        connection.is_resumed = capabilities.session_presence == SessionPresence::Kept;
                         report(TestProgress::Passed(TestStep::Login, self.identity()));
                     }
                     UpstreamOutcome::Warning(text) => report(TestProgress::Warning(text)),
