@@ -3,9 +3,6 @@
 
 use super::QueueId;
 
-/// A queue with fewer bytes is nearly empty, and is not measured.
-pub const NEARLY_EMPTY_BYTES: u64 = 256 << 10;
-
 /// The disk space of one queue's messages behind the write-ahead log, when the store measured it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueFootprint {
@@ -19,6 +16,15 @@ pub struct QueueFootprint {
     pub shared_bytes: u64,
     /// The newest block of shared messages. Queues with the same one collect the same messages.
     pub last_shared_block: Option<u64>,
+}
+
+/// Many subscribers' queues that are nearly empty, and together take more of the disk than any other queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueCrowd {
+    /// The number of those queues.
+    pub queues: u64,
+    /// Their disk space, in which a message that they share counts once.
+    pub disk_bytes: u64,
 }
 
 /// A queue's part in a filling disk.

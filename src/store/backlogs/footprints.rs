@@ -1,16 +1,18 @@
-//! Measures what each large queue takes of the disk, so that the broker knows who fills it.
+//! Measures what each queue takes of the disk, so that the broker knows who fills it.
 //!
 //! The figures come from the index of segments, so nothing is stored for them, and they are known after a restart.
+//! The index does not show the [empty part of pages](PageSlack), which is divided among the small segments.
 //!
 //! Bounds: nothing is measured until a file is half full. A measurement reads about a thousandth of what the queues
 //! hold, and the next one is due when the files have changed by their room divided by [`CHANGE_DIVISOR`].
 
+use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use redb::{ReadableDatabase, ReadableTable};
 use tidegate_model::storage::disk_bytes;
-use tidegate_model::storage::footprint::{NEARLY_EMPTY_BYTES, QueueFootprint};
+use tidegate_model::storage::footprint::QueueFootprint;
 use tidegate_model::{QueueId, Seq, StoreEvent};
 
 use super::{Backlogs, catch_damage};
@@ -27,6 +29,8 @@ const CHANGE_DIVISOR: u64 = 64;
 const EXACT_BLOCKS: u64 = 256;
 /// The largest value that shares a page with others.
 const SHARED_PAGE_BYTES_MAX: u64 = 2048;
+/// A segment of fewer bytes is small: its pages may be half empty.
+const SMALL_SEGMENT_BYTES: u64 = FILL_BYTES[2] as u64;
 
 /// The totals of all files, by which a change is noticed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,25 +40,66 @@ pub(super) struct FileTotals {
     files: usize,
 }
 
-/// A queue that is to be measured.
-struct LargeQueue {
+/// A queue that has messages behind the write-ahead log.
+struct ColdQueue {
     id: QueueId,
     floor: Seq,
     cold_bytes: u64,
     parts: Vec<BacklogPart>,
 }
 
+/// The part of one file's pages that no stored value explains. Thousands of small backlogs have small segments, which
+/// are inserted all over the B-tree, so its pages are split and stay partly empty.
+#[derive(Debug)]
+struct PageSlack {
+    bytes: u64,
+    /// The bytes that are to blame: small segments, and the stored values that belong to no measured queue.
+    blamed_bytes: u64,
+    /// The stored bytes of each queue's small segments.
+    small_segments: Vec<(QueueId, u64)>,
+}
+
+impl PageSlack {
+    fn new(cold: &ColdTier, stored_bytes: u64) -> Self {
+        let bytes = cold.region().space().room(0).used.saturating_sub(stored_bytes);
+        Self { bytes, blamed_bytes: stored_bytes, small_segments: Vec::new() }
+    }
+
+    /// Records a segment of `stored_bytes`, for which its queue is charged `own_bytes`.
+    fn add_segment(&mut self, queue: QueueId, stored_bytes: u64, own_bytes: u64) {
+        self.bytes = self.bytes.saturating_sub(own_bytes.saturating_sub(stored_bytes));
+        if stored_bytes >= SMALL_SEGMENT_BYTES {
+            self.blamed_bytes = self.blamed_bytes.saturating_sub(stored_bytes);
+        } else if let Some((_, sum)) = self.small_segments.last_mut().filter(|(last, _)| *last == queue) {
+            *sum += stored_bytes;
+        } else {
+            self.small_segments.push((queue, stored_bytes));
+        }
+    }
+
+    /// Each queue's part of the slack. It is at most the size of the small segments, since a split leaves a page half
+    /// full.
+    fn parts(&self) -> impl Iterator<Item = (QueueId, u64)> {
+        let percent = (self.bytes * 100).checked_div(self.blamed_bytes).unwrap_or(0).min(100);
+        self.small_segments.iter().map(move |&(queue, bytes)| (queue, bytes * percent / 100))
+    }
+}
+
 impl Backlogs {
-    /// Reports the footprints of the large queues to the driver, if they are due. No checkpoint may be running.
+    /// Reports the footprints of the queues to the driver, if they are due. No checkpoint may be running.
     pub(crate) fn report_footprints(&self, shared: &SharedState) {
         if !self.take_due_measurement(shared) {
             return;
         }
 
         // Skip a queue that cannot be measured: the next read of its messages finds the fault, and reports it.
-        let queues = large_queues(shared);
-        let footprints = queues.iter().filter_map(|queue| self.measure(shared, queue));
-        shared.events.push(StoreEvent::Footprints(footprints.collect()));
+        let mut slack_by_file = BTreeMap::new();
+        let measure = |queue: ColdQueue| Some((queue.id, self.measure(shared, &queue, &mut slack_by_file)?));
+        let mut footprints: BTreeMap<_, _> = cold_queues(shared).into_iter().filter_map(measure).collect();
+        for (queue, slack_bytes) in slack_by_file.values().flat_map(PageSlack::parts) {
+            footprints.entry(queue).and_modify(|footprint| footprint.own_bytes += slack_bytes);
+        }
+        shared.events.push(StoreEvent::Footprints(footprints.into_values().collect()));
     }
 
     fn take_due_measurement(&self, shared: &SharedState) -> bool {
@@ -80,42 +125,49 @@ impl Backlogs {
         is_due
     }
 
-    fn measure(&self, shared: &SharedState, queue: &LargeQueue) -> Option<QueueFootprint> {
+    /// `slack_by_file` has the store's own file under `None`.
+    fn measure(
+        &self,
+        shared: &SharedState,
+        queue: &ColdQueue,
+        slack_by_file: &mut BTreeMap<Option<u8>, PageSlack>,
+    ) -> Option<QueueFootprint> {
         let mut footprint =
             QueueFootprint { queue: queue.id, message_bytes: queue.cold_bytes, ..QueueFootprint::default() };
-        guard_pages(|| add_segments(&shared.cold, queue, Seq::MAX, &mut footprint)).ok()?;
+        let slack = slack_by_file
+            .entry(None)
+            .or_insert_with(|| PageSlack::new(&shared.cold, shared.meta().stored_bytes));
+        guard_pages(|| add_segments(&shared.cold, queue, Seq::MAX, &mut footprint, slack)).ok()?;
         for part in queue.parts.iter().filter(|part| part.end > queue.floor) {
             let file = self.file(part.file)?;
-            catch_damage(|| add_segments(&file.cold, queue, part.end, &mut footprint)).ok()?;
+            let slack = slack_by_file
+                .entry(Some(part.file))
+                .or_insert_with(|| PageSlack::new(&file.cold, file.meta().stored_bytes));
+            catch_damage(|| add_segments(&file.cold, queue, part.end, &mut footprint, slack)).ok()?;
         }
         Some(footprint)
     }
 }
 
-fn large_queues(shared: &SharedState) -> Vec<LargeQueue> {
+fn cold_queues(shared: &SharedState) -> Vec<ColdQueue> {
     let hot = shared.hot();
-    let large = hot
-        .queues
-        .iter()
-        .filter(|(_, queue)| queue.extents.is_none() && queue.cold_bytes >= NEARLY_EMPTY_BYTES);
-    let mut queues: Vec<_> = large
-        .map(|(id, queue)| LargeQueue {
-            id: *id,
-            floor: queue.floor,
-            cold_bytes: queue.cold_bytes,
-            parts: queue.parts.clone(),
-        })
-        .collect();
-    queues.sort_unstable_by_key(|queue| queue.id);
-    queues
+    let cold = hot.queues.iter().filter(|(_, queue)| queue.extents.is_none() && queue.cold_bytes > 0);
+    cold.map(|(id, queue)| ColdQueue {
+        id: *id,
+        floor: queue.floor,
+        cold_bytes: queue.cold_bytes,
+        parts: queue.parts.clone(),
+    })
+    .collect()
 }
 
 /// Adds the queue's segments in `cold` that begin before `end`, and the shared blocks that they refer to.
 fn add_segments(
     cold: &ColdTier,
-    queue: &LargeQueue,
+    queue: &ColdQueue,
     end: Seq,
     footprint: &mut QueueFootprint,
+    slack: &mut PageSlack,
 ) -> Result<(), StoreError> {
     let database = cold.access()?;
     let tx = database.begin_read().map_err(redb_error("begin"))?;
@@ -133,7 +185,9 @@ fn add_segments(
         }
 
         let values = u64::from(index.chunked.max(1));
-        footprint.own_bytes += values * page_bytes(index.stored / values);
+        let own_bytes = values * page_bytes(index.stored / values);
+        footprint.own_bytes += own_bytes;
+        slack.add_segment(queue.id, index.stored, own_bytes);
         for block in index.shared_blocks {
             // Count a block once, although neighbouring segments may both refer to it.
             if last_block >= Some(block) {

@@ -1,6 +1,6 @@
 //! The disk space of queues: as the store has last measured it, and estimated for the messages that came since.
 //!
-//! Bound: one entry for each queue that is not nearly empty.
+//! Bound: one entry for each queue that has messages behind the write-ahead log.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Watches the *tracked* queues, those that are not nearly empty: says where to look for expired messages, and
-//! finds the consumers that are stalled.
+//! Watches the *tracked* queues: says where to look for expired messages, and finds the consumers that are stalled.
+//!
+//! A queue is tracked unless it is nearly empty. Once the nearly empty queues of subscribers together hold a notable
+//! part of a file they are a *crowd*, and all of them are tracked.
 //!
 //! Bounds: an entry for each tracked queue. All queues are reviewed when a disk's
 //! percentage changes, and once a second while a disk is half full.
@@ -29,6 +31,8 @@ const FLOODED_STALL_MILLIS: u64 = 3_000;
 const TRICKLE_TIMES: u64 = 10;
 /// A queue counts as large once it takes its file's space divided by this number.
 const LARGE_QUEUE_DIVISOR: u64 = 20;
+/// Nearly empty queues are a crowd once they together hold their file's space divided by this number.
+const CROWD_DIVISOR: u64 = 32;
 /// How many of the largest queues keep their first messages in memory for a check of their expiry.
 const SWEPT_MAX: usize = 16;
 
@@ -45,7 +49,7 @@ pub(crate) enum DiskWatchState {
 #[derive(Debug, Default)]
 pub(super) struct TrackedQueues {
     all: BTreeMap<QueueKey, TrackedQueue>,
-    /// The queues that are not nearly empty, each with its file, the largest first.
+    /// The tracked queues that have messages, each with its file, the largest first.
     largest: Vec<(QueueKey, FileId)>,
     /// The largest queues on disks that are filling up. Their first messages are checked for expiry each
     /// second.
@@ -58,11 +62,13 @@ pub(super) struct TrackedQueues {
 #[derive(Clone, Copy, Debug)]
 struct TrackedQueue {
     serial: u32,
-    /// The queue's state when it was first found to be more than nearly empty.
+    /// The queue's state when it was first tracked.
     first: Progress,
     /// The queue's state when its consumer was last seen to acknowledge something, or to be offline.
     last: Progress,
     is_stalled: bool,
+    /// Whether the queue has lost old messages as a leftover since its consumer last acknowledged one.
+    has_given_way: bool,
     /// Since when the consumer has been connected at each check.
     connected_since: Option<Mono>,
     /// Until when the session loses no message, because its consumer has just acknowledged one and may only
@@ -100,9 +106,17 @@ impl TrackedQueues {
             || (owners.is_connected(queue) && !self.get(key, queue).is_some_and(is_stalled))
     }
 
-    /// Whether the queue was more than nearly empty at the last check.
+    /// Whether the queue was tracked at the last check.
     pub(super) fn has(&self, key: QueueKey, queue: &Queue) -> bool {
         self.get(key, queue).is_some()
+    }
+
+    pub(super) fn has_given_way(&self, key: QueueKey, queue: &Queue) -> bool {
+        self.get(key, queue).is_some_and(|tracked| tracked.has_given_way)
+    }
+
+    pub(super) fn record_giving_way(&mut self, key: QueueKey) {
+        self.all.entry(key).and_modify(|tracked| tracked.has_given_way = true);
     }
 
     /// Whether the queue belongs to a persistent session that is offline or acknowledges nothing.
@@ -143,6 +157,7 @@ impl TrackedQueue {
             first: now,
             last: now,
             is_stalled: false,
+            has_given_way: false,
             connected_since: None,
             spared_until: None,
             freed_from: None,
@@ -157,6 +172,7 @@ impl TrackedQueue {
     /// also starts to count the bytes that the consumer frees.
     fn update(&mut self, now: Progress, room: Option<MessageSpace>, is_full: bool, may_block_store: bool) {
         if now.settled_bytes != self.last.settled_bytes {
+            self.has_given_way = false;
             // Grant a second of grace for each second of connection: a display that wakes briefly, takes a few
             // messages and sleeps would otherwise be spared for ever.
             let earned = self.connected_since.map_or(0, |since| now.at.millis_since(since));
@@ -165,8 +181,9 @@ impl TrackedQueue {
         self.spared_until.take_if(|until| *until <= now.at);
         self.connected_since = now.can_take.then(|| self.connected_since.unwrap_or(now.at));
 
-        // Restart the stall timer at an acknowledgement, and while the consumer cannot get messages.
-        if !now.can_take || !self.last.can_take || now.settled_bytes != self.last.settled_bytes {
+        // Restart the stall timer at an acknowledgement, and while the consumer cannot get messages or has none.
+        let could_take = self.last.can_take && self.last.bytes > 0;
+        if !now.can_take || !could_take || now.settled_bytes != self.last.settled_bytes {
             self.last = now;
         }
         let has_waited = |millis| now.at >= self.last.at.plus_millis(millis);
@@ -262,13 +279,29 @@ impl DiskSpace {
         }
     }
 
-    /// Rebuilds the list of the queues on disk that are not nearly empty, the largest first, and updates
-    /// whether their consumers are stalled.
+    /// Finds the files in which the nearly empty queues of subscribers are a crowd.
+    fn find_crowds(&mut self, queues: &Queues, owners: QueueOwnerView<'_>) {
+        let files: Vec<FileId> = self.files.all().map(|(id, _)| id).collect();
+        for id in files {
+            let small = queues.iter().filter(|(_, queue)| can_join_crowd(queue, owners));
+            let in_file = small.filter(|(_, queue)| self.files.of(queue) == id);
+            let bytes: u64 = in_file.map(|(_, queue)| queue.bytes()).sum();
+            let is_notable = |room: MessageSpace| bytes >= NEARLY_EMPTY_BYTES.max(room.total / CROWD_DIVISOR);
+            self.files[id].is_crowded = self.files[id].room().is_some_and(is_notable);
+        }
+    }
+
+    /// Rebuilds the list of the tracked queues, the largest first, and updates whether their consumers are stalled.
     fn track_queues(&mut self, queues: &Queues, owners: QueueOwnerView<'_>, now: Mono) {
+        self.find_crowds(queues, owners);
         let TrackedQueues { all, largest, .. } = &mut self.tracked;
         let before = std::mem::take(all);
         largest.clear();
-        let is_tracked = |queue: &Queue| !queue.is_volatile() && queue.bytes() >= NEARLY_EMPTY_BYTES;
+        // Track the empty queues of a crowd too, so that their sessions earn their grace.
+        let is_tracked = |queue: &Queue| match can_join_crowd(queue, owners) {
+            true => self.files[self.files.of(queue)].is_crowded,
+            false => !queue.is_volatile() && queue.bytes() >= NEARLY_EMPTY_BYTES,
+        };
         for (key, queue) in queues.iter().filter(|(_, queue)| is_tracked(queue)) {
             let can_take = owners.is_connected(queue) && queue.load() != PageLoadState::Unavailable;
             let progress =
@@ -280,13 +313,20 @@ impl DiskSpace {
             let may_block_store = self.store_is_full && queue.is_scratch();
             tracked.update(progress, self.files[id].room(), self.files[id].is_full(), may_block_store);
             all.insert(key, tracked);
-            largest.push((key, id));
+            if queue.messages() > 0 {
+                largest.push((key, id));
+            }
         }
         // Sort by size, the largest first, and among equal queues put a subscriber's first.
         largest.shared_sort_by_key(|&(key, _)| {
             (Reverse(queues[key].bytes()), !owners.is_subscriber(&queues[key]))
         });
     }
+}
+
+/// Whether the queue is on a disk, nearly empty, and belongs to subscribers. Only those come in thousands.
+pub(super) fn can_join_crowd(queue: &Queue, owners: QueueOwnerView<'_>) -> bool {
+    !queue.is_volatile() && queue.bytes() < NEARLY_EMPTY_BYTES && owners.is_subscriber(queue)
 }
 
 /// Whether the queue uses at least half of its file's space. A queue counts for no more than the file has in

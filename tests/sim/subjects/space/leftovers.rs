@@ -1,5 +1,6 @@
 //! Leftovers fill the store's own file or a card, with pictures or text, and then an outage needs the room. Some
-//! seeds kill the process in between, and in some another program takes each free block.
+//! seeds kill the process in between, and in some another program takes each free block. In some, a crowd of
+//! sessions holds a few messages each.
 //!
 //! 1. An acknowledged message leaves undelivered only as a leftover, from 95 %, or from 80 % if nothing was
 //!    promised. An old one leaves only while leftovers hold over half.
@@ -34,6 +35,9 @@ const BEST_EFFORT: &str = "$bridge/old";
 const JOBS: &str = "$queue/jobs";
 const DEAD: &str = "$queue/dead-letters";
 const SESSIONS: [&str; 3] = ["laptop", "logger", "panel"];
+/// Stands for the sessions of a crowd among the fillers. Each has a topic of its own.
+const CROWD: &str = "crowd";
+const CROWD_SESSIONS: u64 = 150;
 
 const PAYLOAD_BYTES: usize = 32_000;
 /// The disk space of a picture. Text takes half of it, unless several queues share it.
@@ -97,6 +101,10 @@ impl Scene {
         let first = *random.pick(&fillers);
         fillers.retain(|topic| *topic == first || random.one_in(2));
 
+        if seed % 5 == 4 && configuration != Configuration::SessionsStay {
+            fillers = vec![CROWD];
+        }
+
         let outage_topic = *random.pick(&["reading", JOBS]);
         let text_topics =
             fillers.iter().copied().chain([outage_topic]).filter(|_| random.one_in(3)).collect();
@@ -140,6 +148,12 @@ impl Site {
         let mut core = Core::start(&disks, &limits, 1, START);
         for (conn, name) in (10..).zip(SESSIONS) {
             core.leave_subscribed(ConnId(conn), name, if scene.is_shared { "all" } else { name });
+        }
+        if scene.fillers == [CROWD] {
+            for number in 0..CROWD_SESSIONS {
+                let name = format!("{CROWD}/{number}");
+                core.leave_subscribed(ConnId(20 + number), &name, &name);
+            }
         }
         let (in_flight, outcome, room, recent_percents, recent_held_bytes, checked, tally) =
             Default::default();
@@ -189,8 +203,16 @@ impl Site {
             if self.scene.text_topics.contains(&topic) { PAYLOAD_BYTES * 9 / 25 } else { PAYLOAD_BYTES };
         let mut payload = self.random.bytes(noise_bytes);
         payload.resize(PAYLOAD_BYTES, b' ');
+        self.publish_payload(topic, &payload, tries)
+    }
+
+    fn publish_payload(&mut self, topic: &str, payload: &[u8], tries: u32) -> bool {
+        let topic = match topic {
+            CROWD => format!("{CROWD}/{}", self.random.below(CROWD_SESSIONS)),
+            _ => topic.to_owned(),
+        };
         (0..tries).any(|_| {
-            let command = commands::publish(1, topic, &payload, commands::head(self.core.now));
+            let command = commands::publish(1, &topic, payload, commands::head(self.core.now));
             let handled = self.core.broker.handle_or_wait(PUBLISHER, command, false, self.core.now);
             // Wait only for the disk, and not for a bridge that is behind.
             if let Some(later) = handled.not_now().filter(|later| later.consumer.is_some()) {
@@ -284,7 +306,11 @@ impl Site {
                     "{what}, while leftovers hold {most_held_bytes} of {:?}",
                     self.room
                 );
-                let kind = if SESSIONS.contains(&queue.name) { "a session" } else { queue.name };
+                let kind = match queue.name {
+                    name if SESSIONS.contains(&name) => "a session",
+                    name if name.starts_with(CROWD) => "a crowd",
+                    name => name,
+                };
                 self.tally.count(format!("oldest of {kind}"), now.0 - before.0);
             }
         }
@@ -301,7 +327,9 @@ impl Site {
             true => SESSIONS.map(|name| of(name, "all")).into_iter().max().unwrap(),
             false => SESSIONS.map(|name| of(name, name)).into_iter().sum(),
         };
-        sessions + of(DEAD, "denied") + of(BEST_EFFORT, "old")
+        let crowd = self.core.broker.queues().filter(|queue| queue.name.starts_with(CROWD));
+        let crowd_bytes = crowd.map(|queue| queue.messages).sum::<u64>() * self.scene.disk_bytes(CROWD);
+        sessions + crowd_bytes + of(DEAD, "denied") + of(BEST_EFFORT, "old")
     }
 
     /// Publishes to the leftovers until their disk stops filling.
@@ -401,7 +429,7 @@ fn link(name: &str, filters: &[&str]) -> LinkSessionConfig {
 #[test]
 #[ignore = "slow"]
 fn leftovers_keep_half_of_the_disk_and_give_the_rest_to_an_outage() {
-    let tally = seeds::run_all(seeds_with([61]), |seed| {
+    let tally = seeds::run_all(seeds_with([9, 61]), |seed| {
         let mut site = Site::new(seed);
         site.fill();
         if site.random.one_in(2) {
@@ -416,5 +444,28 @@ fn leftovers_keep_half_of_the_disk_and_give_the_rest_to_an_outage() {
         site.tally
     });
     tally.require(&["outages", "outages on the card", "rivals"]);
+    tally.require(&["oldest of a crowd"]);
     tally.require(&["oldest of a session", "oldest of $queue/dead-letters", "oldest of $bridge/old"]);
+}
+
+/// Each reading is a segment of its own here, so the store's pages stay partly empty.
+#[test]
+#[ignore = "slow"]
+fn the_half_of_a_crowd_includes_the_empty_part_of_its_pages() {
+    let mut site = Site::new(24);
+    assert_eq!(site.scene.fillers, [CROWD]);
+    while site.room.percent() < 95 {
+        let reading = site.random.bytes(1000);
+        site.publish_payload(CROWD, &reading, 1);
+    }
+    site.kill();
+
+    site.is_online = false;
+    let picture = site.random.bytes(PAYLOAD_BYTES);
+    let mut admitted_bytes = 0;
+    while site.publish_payload("reading", &picture, TRIES_MAX) {
+        admitted_bytes += PICTURE_BYTES;
+    }
+    let percent = admitted_bytes * 100 / site.room.total;
+    assert!(percent.abs_diff(50) <= TOLERANCE_PERCENT, "{percent} % of {:?}", site.room);
 }
