@@ -55,33 +55,34 @@ struct PageSlack {
     bytes: u64,
     /// The bytes that are to blame: small segments, and the stored values that belong to no measured queue.
     blamed_bytes: u64,
-    /// The stored bytes of each queue's small segments.
-    small_segments: Vec<(QueueId, u64)>,
+    /// Each queue's part of those bytes.
+    blamed_by_queue: Vec<(QueueId, u64)>,
 }
 
 impl PageSlack {
     fn new(cold: &ColdTier, stored_bytes: u64) -> Self {
         let bytes = cold.region().space().room(0).used.saturating_sub(stored_bytes);
-        Self { bytes, blamed_bytes: stored_bytes, small_segments: Vec::new() }
+        Self { bytes, blamed_bytes: stored_bytes, blamed_by_queue: Vec::new() }
     }
 
     /// Records a segment of `stored_bytes`, for which its queue is charged `own_bytes`.
     fn add_segment(&mut self, queue: QueueId, stored_bytes: u64, own_bytes: u64) {
         self.bytes = self.bytes.saturating_sub(own_bytes.saturating_sub(stored_bytes));
-        if stored_bytes >= SMALL_SEGMENT_BYTES {
-            self.blamed_bytes = self.blamed_bytes.saturating_sub(stored_bytes);
-        } else if let Some((_, sum)) = self.small_segments.last_mut().filter(|(last, _)| *last == queue) {
-            *sum += stored_bytes;
-        } else {
-            self.small_segments.push((queue, stored_bytes));
+        // A value that has a page of its own causes slack only in the page that it splits.
+        let is_small = stored_bytes < SMALL_SEGMENT_BYTES;
+        let blamed_bytes = if is_small { stored_bytes.min(SHARED_PAGE_BYTES_MAX) } else { 0 };
+        self.blamed_bytes = self.blamed_bytes.saturating_sub(stored_bytes - blamed_bytes);
+        match self.blamed_by_queue.last_mut() {
+            Some((last, sum)) if *last == queue => *sum += blamed_bytes,
+            _ => self.blamed_by_queue.push((queue, blamed_bytes)),
         }
     }
 
-    /// Each queue's part of the slack. It is at most the size of the small segments, since a split leaves a page half
+    /// Each queue's part of the slack. It is at most the bytes that are to blame, since a split leaves a page half
     /// full.
     fn parts(&self) -> impl Iterator<Item = (QueueId, u64)> {
         let percent = (self.bytes * 100).checked_div(self.blamed_bytes).unwrap_or(0).min(100);
-        self.small_segments.iter().map(move |&(queue, bytes)| (queue, bytes * percent / 100))
+        self.blamed_by_queue.iter().map(move |&(queue, bytes)| (queue, bytes * percent / 100))
     }
 }
 

@@ -454,17 +454,16 @@ fn leftovers_keep_half_of_the_disk_and_give_the_rest_to_an_outage() {
 fn the_half_of_a_crowd_includes_the_empty_part_of_its_pages() {
     let mut site = Site::new(24);
     assert_eq!(site.scene.fillers, [CROWD]);
-    while site.room.percent() < 95 {
+    while site.room.used <= site.room.total * 95 / 100 {
         let reading = site.random.bytes(1000);
         site.publish_payload(CROWD, &reading, 1);
     }
     site.kill();
 
     site.is_online = false;
-    let picture = site.random.bytes(PAYLOAD_BYTES);
     let mut admitted_bytes = 0;
-    while site.publish_payload("reading", &picture, TRIES_MAX) {
-        admitted_bytes += PICTURE_BYTES;
+    while site.publish("reading", TRIES_MAX) {
+        admitted_bytes += site.scene.disk_bytes("reading");
     }
     let percent = admitted_bytes * 100 / site.room.total;
     assert!(percent.abs_diff(50) <= TOLERANCE_PERCENT, "{percent} % of {:?}", site.room);
