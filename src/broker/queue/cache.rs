@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 use tidegate_model::memory::ids_bytes;
 use tidegate_model::{DeliveryOptions, Message, Seq};
 
+use super::cached_topics::CachedTopics;
+
 /// One message of a queue, waiting to be handed out.
 #[derive(Clone, Debug)]
 pub struct QueueEntry {
@@ -269,6 +271,8 @@ impl MemoryBudget {
 pub(super) struct Cache {
     entries: VecDeque<QueueEntry>,
     memory: usize,
+    /// Allocated for the first search by topic.
+    topics: Option<Box<CachedTopics>>,
 }
 
 impl Cache {
@@ -297,6 +301,14 @@ impl Cache {
         self.entries.get(self.entries.partition_point(|entry| entry.seq < seq))
     }
 
+    /// The position of the last entry with the topic of `message`, among the first `reach`.
+    pub(super) fn last_of_topic(&mut self, message: &Message, reach: usize) -> Option<usize> {
+        if reach == 0 {
+            return None;
+        }
+        self.topics.get_or_insert_default().last_of_topic(&self.entries, reach, message)
+    }
+
     /// Takes the entry `seq` out.
     pub(super) fn take(&mut self, seq: Seq, budget: &mut MemoryBudget, volatile: bool) -> Option<QueueEntry> {
         let at = self.entries.binary_search_by_key(&seq, |entry| entry.seq).ok()?;
@@ -318,6 +330,7 @@ impl Cache {
         );
         self.memory += budget.enter(&entry, volatile);
         self.entries.insert(at, entry);
+        self.topics = None;
     }
 
     pub(super) fn remove(
@@ -347,10 +360,12 @@ impl Cache {
             budget.leave(&entry, volatile);
         }
         self.memory = 0;
+        self.topics = None;
     }
 
     fn released(&mut self, entry: &QueueEntry, budget: &mut MemoryBudget, volatile: bool) {
         self.memory -= budget.leave(entry, volatile);
+        self.topics.take_if(|topics| topics.is_outdated(self.entries.len()));
         if self.entries.is_empty() && self.entries.capacity() > IDLE_CAPACITY_MAX {
             self.entries = VecDeque::new();
         }

@@ -90,7 +90,7 @@ impl Dispatcher {
     }
 
     #[inline]
-    fn pump_any_group(&mut self, group: GroupKey, now: Now) {
+    pub(in crate::dispatch) fn pump_any_group(&mut self, group: GroupKey, now: Now) {
         if is_memory_group(&self.groups[group]) {
             self.pump_memory(group, now);
         } else {
