@@ -8,6 +8,7 @@ use super::hold::{PUBLISHER, World};
 use super::*;
 
 mod short_holds;
+mod wakings;
 mod windows;
 
 const CONSUMER: ConnId = ConnId(2);
@@ -295,7 +296,8 @@ fn a_stream_that_begins_to_wait_is_quick_again_within_a_second() {
 #[test]
 fn the_first_twenty_commits_are_made_without_a_hold() {
     let mut site = Site::new(AckHold::Auto, 1, Habit::Every(400, 1), None);
-    assert_eq!(site.run(21 * 400).slowest_millis, COMMIT_MILLIS);
+    // The three messages of the first second need no free commit.
+    assert_eq!(site.run(23 * 400).slowest_millis, COMMIT_MILLIS);
     assert_eq!(site.run(400).slowest_millis, 250 + COMMIT_MILLIS);
 }
 
