@@ -4,6 +4,11 @@ use tidegate_model::{Calendar, Mono, Overflow, QueueLimits, Wall};
 
 use super::Queue;
 
+/// The least time between two searches of one queue for expired messages. Each may cost a useless disk read.
+pub(crate) const PASS_MILLIS_MIN: u64 = 600_000;
+/// The most searches in a row that may come sooner. A queue earns one more in each [`PASS_MILLIS_MIN`].
+const PROMPT_PASSES_MAX: u64 = 8;
+
 /// The state of the next pass that removes a queue's expired messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ExpiryPass {
@@ -89,6 +94,18 @@ impl Queue {
     /// Whether the first message may be another than the last pass has found.
     pub(crate) fn has_unseen_front(&self) -> bool {
         self.expiring != ExpiryState::FrontSeen { departed: self.departed() }
+    }
+
+    /// Whether the queue's next pass may come without the usual pause.
+    pub(crate) fn has_prompt_pass(&self, now: Mono) -> bool {
+        self.passes_earned_at <= now.plus_millis((PROMPT_PASSES_MAX - 1) * PASS_MILLIS_MIN)
+    }
+
+    /// Records that a pass reads from the store, which uses up a prompt pass if one is left.
+    pub(crate) fn count_pass_read(&mut self, now: Mono) {
+        if self.has_prompt_pass(now) {
+            self.passes_earned_at = self.passes_earned_at.max(now).plus_millis(PASS_MILLIS_MIN);
+        }
     }
 
     /// Records that a pass has ended at the first message that has not expired.

@@ -1,7 +1,7 @@
 //! Expired messages of queues without a consumer.
 
 use super::*;
-use crate::dispatch::queues::expiry::PASS_MILLIS_MIN;
+use crate::queue::expiry::PASS_MILLIS_MIN;
 
 const PASS_SECS: u64 = PASS_MILLIS_MIN / 1000;
 
@@ -77,8 +77,9 @@ fn a_message_that_never_expires_holds_up_those_behind_it_and_is_not_read_again_a
     let (mut rig, publisher) = absent();
     publish_many(&mut rig, publisher, 1, None);
     publish_many(&mut rig, publisher, 1000, Some(5));
+    rig.advance_secs(5);
     rig.advance_secs(100 * PASS_SECS);
-    assert_eq!((rig.queue("a").messages, rig.read), (1001, 0));
+    assert_eq!((rig.queue("a").messages, rig.broker.stats().loads), (1001, 1));
     let (conn, _) = rig.durable("a");
     assert_eq!(rig.drain(conn), ["0 of None"]);
 }
@@ -98,6 +99,38 @@ fn a_consumer_that_comes_back_during_a_pass_gets_what_is_still_good_in_order() {
     let expected: Vec<_> = (0..400).map(|n| format!("{n} of None")).collect();
     assert_eq!(rig.drain(conn), expected);
     assert_eq!((rig.queue("a").messages, rig.queue("a").counters.expired), (0, 600));
+}
+
+#[test]
+fn each_command_of_a_sleeping_device_leaves_its_queue_when_it_expires() {
+    let (mut rig, publisher) = absent();
+    for life in [None, Some(60), Some(5), None] {
+        publish_many(&mut rig, publisher, 1, life);
+    }
+    let mut queued_after = |secs| {
+        rig.advance_secs(secs);
+        rig.queue("a").messages
+    };
+    assert_eq!([4, 1, 54, 1].map(&mut queued_after), [4, 3, 3, 2]);
+    assert_eq!((rig.queue("a").in_memory_bytes, rig.broker.next_deadline()), (0, None));
+
+    publish_many(&mut rig, publisher, 1, Some(5));
+    rig.kill_and_restart(100);
+    rig.advance_secs(1);
+    assert_eq!(rig.queue("a").messages, 2);
+    let (conn, _) = rig.durable("a");
+    assert_eq!(rig.drain(conn), ["0 of None", "0 of None"]);
+}
+
+#[test]
+fn a_stream_of_short_lived_messages_gets_only_a_few_prompt_passes() {
+    let (mut rig, publisher) = absent();
+    for _ in 0..PASS_SECS {
+        publish_many(&mut rig, publisher, 1, Some(2));
+        rig.advance_secs(3);
+    }
+    let reads = rig.broker.stats().loads;
+    assert!((8..=16).contains(&reads), "{reads} reads in half an hour");
 }
 
 #[test]
@@ -136,6 +169,11 @@ fn a_queue_that_goes_takes_its_plan_along() {
 #[test]
 fn from_half_of_its_limit_a_queue_loses_its_expired_messages_within_seconds() {
     let (mut rig, publisher) = absent_with_limit(Some(10));
+    // Use up the prompt passes, which a small queue has anyway.
+    for _ in 0..8 {
+        publish_many(&mut rig, publisher, 1, Some(1));
+        rig.advance_secs(1);
+    }
     publish_many(&mut rig, publisher, 4, Some(2));
     rig.advance_secs(5);
     assert_eq!(rig.queue("a").messages, 4);
@@ -143,7 +181,7 @@ fn from_half_of_its_limit_a_queue_loses_its_expired_messages_within_seconds() {
     rig.advance_secs(2);
     assert_eq!(rig.queue("a").messages, 1);
     let expired = tidegate_model::status::UndeliveredCause::Expired;
-    assert_eq!(rig.broker.observer().undelivered().count(expired), 4);
+    assert_eq!(rig.broker.observer().undelivered().count(expired), 8 + 4);
 }
 
 #[test]
@@ -165,4 +203,15 @@ fn a_front_that_does_not_expire_is_read_once_and_the_next_front_is_looked_at_aga
     rig.lose(conn);
     rig.advance_secs(200);
     assert_eq!(rig.queue("a").messages, 1, "only the one that was in flight stays");
+}
+
+#[test]
+fn a_peek_shows_no_expired_message_of_a_long_queue() {
+    let (mut rig, publisher) = absent();
+    publish_many(&mut rig, publisher, 1, None);
+    publish_many(&mut rig, publisher, 500, Some(3600));
+    publish_many(&mut rig, publisher, 1, Some(7200));
+    assert_eq!(rig.peek("$client/a").len(), 502);
+    rig.advance_secs(3600);
+    assert_eq!(rig.peek("$client/a"), ["0 of None", "0 of Some(7200)"]);
 }

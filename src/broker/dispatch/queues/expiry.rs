@@ -11,7 +11,11 @@
 //! expired messages would otherwise keep full. So has each queue with an [age limit](super::age_limit), whose
 //! consumer may be connected and take nothing.
 //!
-//! Bounds: one pass per queue in [`PASS_MILLIS_MIN`], or in half of a short age limit; pages as for deliveries,
+//! A *small* queue without a consumer, such as that of a sleeping device, is searched whole, and as soon as a message
+//! expires. So no screen shows an expired command as waiting. A stream would make it read and write each second, so
+//! it has only a few such [prompt passes](crate::queue::Queue::has_prompt_pass) in a row.
+//!
+//! Bounds: apart from those, one pass per queue in [`PASS_MILLIS_MIN`], or in half of a short age limit; pages as for deliveries,
 //! but only a part of those in flight, and only while memory is plentiful. A pass settles only what is in
 //! memory, and then leaves the event loop to others until its next page has come.
 
@@ -21,10 +25,10 @@ use tidegate_model::{Message, Mono, Now, QueueKey, Wall};
 use super::paging::loads::PageSize;
 use crate::dispatch::Dispatcher;
 use crate::queue::PageLoadState;
-use crate::queue::expiry::ExpiryPass;
+use crate::queue::expiry::{ExpiryPass, PASS_MILLIS_MIN};
 
-/// The least time between two searches of one queue for expired messages. Each may cost a useless disk read.
-pub(crate) const PASS_MILLIS_MIN: u64 = 600_000;
+/// The most messages of a small queue.
+const SMALL_MESSAGES_MAX: u64 = 16;
 /// The least time between two searches of a queue for expired messages while it or the disk fills. It also
 /// applies to a bridge's queue, whose first messages are in memory anyway.
 const SHORT_PASS_MILLIS_MIN: u64 = 1_000;
@@ -34,8 +38,8 @@ pub(crate) const RETRY_MILLIS: u64 = 10_000;
 const RETRY_SPACING_MILLIS: u64 = 37;
 /// A search for expired messages reads from the store only while fewer reads than this are pending.
 const PASS_LOADS_MAX: u32 = 4;
-/// The most bytes of a bridge's copies of retained messages that a pass steps over, since they stay in memory.
-/// It is several times the portion in which they are resent.
+/// The most bytes that a pass steps over, since they stay in memory. It is several times the portion in which a
+/// bridge's copies of retained messages are resent.
 const STEPPED_OVER_BYTES_MAX: u64 = 2 << 20;
 
 /// The facts that decide whether and when a queue is checked for expired messages.
@@ -49,6 +53,9 @@ struct ExpiryFactors {
     is_short_of_disk: bool,
     /// See [`Queue::is_filling`](crate::queue::Queue::is_filling).
     is_filling: bool,
+    /// Whether the queue has no consumer, and few messages, of which some may expire.
+    is_small: bool,
+    has_prompt_pass: bool,
     age_secs_max: Option<u32>,
 }
 
@@ -69,7 +76,8 @@ impl ExpiryFactors {
     /// When to search the queue for expired messages: at `expires`, but no sooner than the least interval
     /// between searches.
     fn due(self, expires: Wall, now: Now) -> Mono {
-        let is_urgent = self.is_short_of_disk || self.is_of_bridge || self.is_filling;
+        let is_prompt = self.is_small && self.has_prompt_pass;
+        let is_urgent = self.is_short_of_disk || self.is_of_bridge || self.is_filling || is_prompt;
         let min = if is_urgent { SHORT_PASS_MILLIS_MIN } else { self.interval_millis() };
         now.mono.plus_millis(expires.millis_since(now.wall).max(min))
     }
@@ -77,22 +85,25 @@ impl ExpiryFactors {
     /// As [`due`](Self::due), for the age limit. In a long outage some message reaches it all the time, so a
     /// bridge's queue would be searched, and written to, each second.
     fn due_by_age(self, too_old_at: Wall, now: Now) -> Mono {
-        Self { is_of_bridge: false, ..self }.due(too_old_at, now)
+        Self { is_of_bridge: false, is_small: false, ..self }.due(too_old_at, now)
     }
 
     /// Whether a new message reschedules the queue's search for expired messages (`pass`) to the time `due`.
-    /// Normally only a message that enters an empty queue does. In a bridge's queue any message may, since
+    /// Normally only a message that enters an empty or small queue does. In a bridge's queue any message may, since
     /// the first ones may be in flight throughout an outage.
     fn replaces(self, pass: ExpiryPass, due: Mono, is_first: bool) -> bool {
-        pass.is_later_than(due) && ((is_first && !self.has_consumer()) || self.is_of_bridge)
+        pass.is_later_than(due) && ((is_first && !self.has_consumer()) || self.is_small || self.is_of_bridge)
     }
 }
 
 impl Dispatcher {
-    fn expiry_factors(&self, key: QueueKey) -> ExpiryFactors {
+    fn expiry_factors(&self, key: QueueKey, now: Now) -> ExpiryFactors {
         let queue = &self.queues[key];
+        let is_connected = self.owners().is_connected(queue);
         ExpiryFactors {
-            is_connected: self.owners().is_connected(queue),
+            is_connected,
+            is_small: !is_connected && queue.may_contain_expiring() && queue.messages() <= SMALL_MESSAGES_MAX,
+            has_prompt_pass: queue.has_prompt_pass(now.mono),
             is_of_bridge: self.owners().is_bridge(queue) || self.owners().is_forwarded(queue),
             is_swept: self.disk.swept().contains(&key),
             is_short_of_disk: self.disk.is_watching(),
@@ -130,7 +141,7 @@ impl Dispatcher {
             return;
         }
 
-        let due = self.expiry_factors(key).due_by_age(at, now);
+        let due = self.expiry_factors(key, now).due_by_age(at, now);
         if queue.pass.is_later_than(due) {
             self.timers.set_pass(key, &mut self.queues[key], ExpiryPass::Due(due));
         }
@@ -150,7 +161,7 @@ impl Dispatcher {
     /// Schedules a search of the queue for expired messages, if a new message that expires at `at` needs one.
     fn plan_pass_by_expiry(&mut self, key: QueueKey, at: Wall, now: Now) {
         self.queues[key].record_expiring();
-        let factors = self.expiry_factors(key);
+        let factors = self.expiry_factors(key, now);
         let queue = &mut self.queues[key];
         let due = factors.due(at, now);
         if factors.replaces(queue.pass, due, queue.messages() == 1) {
@@ -161,7 +172,7 @@ impl Dispatcher {
     /// Schedules a search for expired messages in a stored queue if it has no consumer any more, whose
     /// deliveries would find them.
     pub(crate) fn on_consumer_absent(&mut self, key: QueueKey, now: Now) {
-        let factors = self.expiry_factors(key);
+        let factors = self.expiry_factors(key, now);
         let queue = &mut self.queues[key];
         let has_stored_messages = queue.messages() > 0 && queue.is_persistent();
         let due = factors.due(now.wall, now);
@@ -180,18 +191,19 @@ impl Dispatcher {
     }
 
     /// Continues to drop expired messages from the front of the queue, and requests more from the store as
-    /// needed. Stops at the first unexpired message, and schedules the next search for its expiry. With an
-    /// [age limit](super::age_limit), it steps over a bridge's copies of retained messages.
+    /// needed. Stops at the first unexpired message, and schedules the next search for its expiry. It steps over
+    /// the messages of a small queue, and with an [age limit](super::age_limit) over a bridge's copies of retained
+    /// messages.
     pub(crate) fn continue_pass(&mut self, key: QueueKey, now: Now) {
         if self.queues[key].pass != ExpiryPass::Reading {
             return;
         }
-        let factors = self.expiry_factors(key);
+        let factors = self.expiry_factors(key, now);
         let page = PageSize::normal(&self.limits);
 
         let mut from = 0;
         let mut stepped_over_bytes = 0;
-        let mut copies_due = None;
+        let mut stepped_over_due = None;
         let rest_due = loop {
             let queue = &self.queues[key];
             let has_room = self.loads.has_spare_room(page, PASS_LOADS_MAX, &self.budget);
@@ -209,10 +221,12 @@ impl Dispatcher {
                     let by_age = too_old_at.map(|at| factors.due_by_age(at, now));
                     let due = Mono::earliest([expires.map(|at| factors.due(at, now)), by_age]);
                     let outlasts_age_limit = too_old_at.is_some() && queue.is_copy_for_bridge(entry);
-                    if !outlasts_age_limit || stepped_over_bytes >= STEPPED_OVER_BYTES_MAX {
+                    if !(outlasts_age_limit || factors.is_small)
+                        || stepped_over_bytes >= STEPPED_OVER_BYTES_MAX
+                    {
                         break due;
                     }
-                    copies_due = Mono::earliest([copies_due, due]);
+                    stepped_over_due = Mono::earliest([stepped_over_due, due]);
                     stepped_over_bytes += u64::from(entry.message.size());
                     from = entry.seq + 1;
                 }
@@ -220,12 +234,13 @@ impl Dispatcher {
                 // Stop while the next page is being read from disk. This function is called again when it arrives.
                 None if matches!(queue.load(), PageLoadState::Asked { .. }) => return,
                 None if queue.load() == PageLoadState::Idle && has_room => {
+                    self.queues[key].count_pass_read(now.mono);
                     return self.request_page(key, page, None);
                 }
                 None => break Some(retry_at(queue.serial(), now.mono)),
             }
         };
-        let mut next = Mono::earliest([copies_due, rest_due]);
+        let mut next = Mono::earliest([stepped_over_due, rest_due]);
 
         // Plan another pass while deliveries are in flight: they grow old too, and may return to the queue.
         if factors.age_secs_max.is_some() && self.queues[key].unsettled() > 0 {
