@@ -38,6 +38,9 @@ pub struct QueueStatus {
     pub taken: u64,
     /// The number of consumers that the queue has now.
     pub consumers: u64,
+    /// For the problems: whether its limits leave no room for another message of its mean size.
+    #[serde(skip)]
+    pub is_full: bool,
 }
 
 impl QueueStatus {

@@ -38,6 +38,8 @@ pub struct QueueFigures<'a> {
     pub in_memory_bytes: usize,
     /// Whether some of the queue's messages are only on disk.
     pub spilled: bool,
+    /// Whether its limits leave no room for another message of its mean size.
+    pub is_full: bool,
     /// How many messages have joined the queue, were delivered, or were dropped.
     pub counters: QueueCounters,
     /// When the oldest message was published that nobody has acknowledged, as far as it is known.
@@ -120,6 +122,7 @@ impl<'a> QueueFigures<'a> {
             paused: self.paused,
             oldest_age_ms: self.oldest_age_millis(calendar, now),
             spilled: self.spilled,
+            is_full: self.is_full,
             dropped: causes([
                 ("denied", counters.denied),
                 ("expired", counters.expired),

@@ -97,6 +97,8 @@ pub struct OverviewSampler {
     started: Option<u64>,
     /// The counters at the last sample.
     last_totals: Totals,
+    /// The drops of local queues at the last sample, and the uptime at which they last grew.
+    local_drops: (u64, u64),
     /// The counters at the last recorded minute.
     minute_totals: Option<Totals>,
     /// The largest backlog since the last recorded minute.
@@ -170,6 +172,9 @@ impl OverviewSampler {
             self.day.redate(before, status.started_wall);
         }
         self.trends.sample(status);
+        if local_drops(status) != self.local_drops.0 {
+            self.local_drops = (local_drops(status), status.uptime_ms);
+        }
         let totals = Totals::of(status);
         let passed = totals.since(std::mem::replace(&mut self.last_totals, totals));
         let sample = IntervalSample {
@@ -337,6 +342,11 @@ impl OverviewSampler {
         let count = dropped.checked_sub(before).filter(|count| *count > 0)?;
         let since = hour.take_while(|minute| u64::from(minute.dropped) > before).count() as u64;
         Some((count, now.saturating_sub(since * 60_000)))
+    }
+
+    /// The time since a local queue last dropped a message.
+    pub(crate) fn last_local_drop_ms(&self, status: &Status) -> u64 {
+        status.uptime_ms.saturating_sub(self.local_drops.1)
     }
 
     /// The latest outage of a connection. `None`: there was none, or it still lasts.

@@ -377,7 +377,7 @@ fn a_link_whose_first_address_is_away_says_which_one_it_uses_and_why() {
     link.home_away_since = Some(START + 15 * MINUTE);
     link.home_error = Some("no connection to 10.0.0.1:1883: Connection refused".into());
     let overview = Overview::new(&status, &facts(), &mut OverviewSampler::default());
-    assert_eq!(overview.health.headline, "Forwarding to dc");
+    assert_eq!(overview.health.headline, "dc uses the standby mqtt://spare:1883");
     let [problem] = &overview.health.problems[..] else { panic!("{:?}", overview.health.problems) };
     assert_eq!((problem.short().as_str(), problem.since), ("link_at_standby:dc", START + 15 * MINUTE));
     assert!(
@@ -447,7 +447,7 @@ fn a_full_disk_comes_before_a_link_that_is_away() {
 }
 
 #[test]
-fn a_queue_that_drops_is_a_problem_for_an_hour() {
+fn a_queue_drops_while_it_is_full_and_its_loss_is_listed_for_an_hour() {
     let mut watch = OverviewSampler::default();
     let mut found = Vec::new();
     for minute in 0..100 {
@@ -459,6 +459,7 @@ fn a_queue_that_drops_is_a_problem_for_an_hour() {
                 name: "$queue/jobs".into(),
                 kind: QueueKind::Named,
                 dropped,
+                is_full: minute < 40,
                 ..QueueStatus::default()
             });
         }
@@ -471,7 +472,8 @@ fn a_queue_that_drops_is_a_problem_for_an_hour() {
         found[10].as_deref(),
         Some("The queue jobs is full and drops messages. 7 were dropped in the last hour.")
     );
-    assert!(found[60].is_some() && found[80].is_none());
+    assert_eq!(found[60].as_deref(), Some("The queue jobs dropped 7 messages. The last one was 50 min ago."));
+    assert_eq!(found[80], None);
 }
 
 #[test]

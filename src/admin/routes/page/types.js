@@ -32,6 +32,7 @@
  * @typedef {object} Problem
  * @property {string} code
  * @property {'info' | 'warn' | 'bad'} severity
+ * @property {'present' | 'past'} tense
  * @property {string} subject
  * @property {string} text
  * @property {RemedyStep[]} steps

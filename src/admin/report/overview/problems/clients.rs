@@ -9,15 +9,15 @@ use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, name, some_of, span};
 
 use super::HeadlineRank::{ClientsRejected, DevicesLost, Listed};
-use super::{Diagnosis, argument, denials};
+use super::{Diagnosis, QUIET_MILLIS, argument, denials};
 use crate::report::overview::Severity::{Info, Warn};
 use crate::report::overview::{LimitUsage, OverviewFacts, RejectedClient, SilentDevice};
 use crate::report::rejections::RejectionView;
 
 /// The most rejected clients that are listed as problems.
 const REJECTED_MAX: usize = 8;
-/// A client that has not retried for this long makes no headline.
-const HEADLINE_MILLIS: u64 = 600_000;
+/// A rejection is past once the client has not retried for this long.
+const RETRY_MILLIS: u64 = 600_000;
 /// A client keeps trying once it has been rejected this often. Less is a person's typing error.
 const KEEPS_TRYING_COUNT: u64 = 3;
 /// The time after which an undecided prepared transaction is reported as forgotten.
@@ -143,6 +143,13 @@ impl<'a> RejectionFault<'a> {
         all.iter().filter(is_alike).map(|other| other.rejection.count).sum::<u64>() >= KEEPS_TRYING_COUNT
     }
 
+    /// Whether the client has stopped. Two clients with one ID that still run disconnect each other within seconds.
+    fn has_ended(&self, now: u64) -> bool {
+        use RejectionCause::{SameClientId, SameSubscription, Stalled};
+        let is_disconnection = matches!(self.cause, SameClientId | SameSubscription | Stalled);
+        now.saturating_sub(self.rejection.last) >= if is_disconnection { QUIET_MILLIS } else { RETRY_MILLIS }
+    }
+
     fn describe(&self, now: u64) -> Diagnosis {
         let RejectionView { client, user, address, count, first, last, .. } = self.rejection;
         let device = [client, user].into_iter().find(|name| !name.is_empty());
@@ -157,12 +164,23 @@ impl<'a> RejectionFault<'a> {
 
         // The diagnosis gets no headline of its own: `rejections_headline` makes one for all rejections together.
         let severity = if self.rejection.may_be_resolved { Info } else { Warn };
-        let diagnosis = Diagnosis::new(self.code, severity, ClientsRejected, "")
-            .text(&self.rejection.text)
-            .remedy(Remedy::from(times).then(self.rejection.remedy()))
-            .subject(device.or(address.as_ref()).map_or("", String::as_str))
-            .count(*count)
-            .since(*first);
+        let subject = device.or(address.as_ref()).map_or("", String::as_str);
+        let diagnosis = if self.has_ended(now) {
+            let who = if subject.is_empty() { "A client".into() } else { name(subject) };
+            let headline = format!(
+                "{who} was rejected or disconnected {}, last {ago} ago",
+                counted(*count, "time", "times")
+            );
+            Diagnosis::new(self.code, severity, Listed, headline)
+                .past()
+                .cause(format!("The reason then: {}", self.rejection.text))
+                .remedy(self.rejection.remedy())
+        } else {
+            Diagnosis::new(self.code, severity, ClientsRejected, "")
+                .text(&self.rejection.text)
+                .remedy(Remedy::from(times).then(self.rejection.remedy()))
+        };
+        let diagnosis = diagnosis.subject(subject).count(*count).since(*first);
 
         let needs_password =
             matches!(self.cause, RejectionCause::WrongPassword | RejectionCause::UnknownUser);
@@ -296,12 +314,8 @@ fn forgotten_sessions() -> Remedy {
 /// The headline for clients that keep trying to connect, or else for clients whose requests are rejected, and the
 /// latest cause.
 pub(crate) fn rejections_headline(facts: &OverviewFacts, now: u64) -> Option<(String, String)> {
-    let recent = facts
-        .rejected_clients
-        .iter()
-        .filter(|client| now.saturating_sub(client.rejection.last) < HEADLINE_MILLIS);
-    let open: Vec<_> =
-        recent.filter_map(RejectionFault::of).filter(|one| !one.rejection.may_be_resolved).collect();
+    let all = facts.rejected_clients.iter().filter_map(RejectionFault::of);
+    let open: Vec<_> = all.filter(|one| !one.has_ended(now) && !one.rejection.may_be_resolved).collect();
     let locked_out: Vec<_> = open.iter().filter(|one| one.locks_out && one.is_repeated(&open)).collect();
     let others = open.iter().filter(|one| !one.locks_out).collect();
 

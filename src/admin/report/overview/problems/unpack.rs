@@ -56,6 +56,7 @@ impl UnpackFault<'_> {
                     Listed,
                     format!("{values} forwarded without a copy here"),
                 )
+                .past()
                 .cause("New subscribers here do not get them, and they cannot be resent from here.")
                 .remedy("Raise limits.retained_memory_max or limits.retained_messages_max. A message above a third of \
                      the write-ahead log needs a store that is rebuilt with a larger store.ring.")

@@ -107,8 +107,9 @@ function offeredButton({ action }) {
 /** @param {Problem} problem */
 function problemRow(problem) {
   const offer = offeredButton(problem);
+  const severity = problem.tense === 'past' ? 'info' : problem.severity;
   return h('li', {},
-    h('span', { class: `dot ${problem.severity}`, role: 'img', 'aria-label': SEVERITIES[problem.severity] }),
+    h('span', { class: `dot ${severity}`, role: 'img', 'aria-label': SEVERITIES[severity] }),
     h('div', {}, problem.text, h('small', {}, remedySteps(problem.steps))),
     offer);
 }
