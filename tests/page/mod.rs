@@ -14,6 +14,7 @@ mod marks;
 mod messages;
 mod moves;
 mod navigation;
+mod problems;
 mod queues;
 mod secrets;
 mod states;

@@ -115,7 +115,7 @@ pub struct LinkHistory {
     pub measured_s: u64,
 }
 
-/// A time without a connection to the central broker.
+/// A time without a connection to the central broker. One that ends at a standby lasts until the failback.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Outage {
     /// When the outage began, in milliseconds since 1970.
@@ -206,10 +206,11 @@ impl From<&LinkConfig> for LinkSetup {
 }
 
 impl RuleView {
-    /// What becomes of the topics of each rule. Apart from the priority, an earlier and wider rule decides that.
+    /// What becomes of the topics of each rule. A wider rule can decide that in its place.
     fn all(direction: Direction, rules: &[Rule]) -> Vec<Self> {
         let set = RuleSet::new(direction, rules);
-        let view = |(filter, rule): (&str, &Rule)| {
+        let priorities = set.priority_rules();
+        let view = |(filter, _): (&str, &Rule)| {
             let (mapped, deciding) = set.map_filter(filter)?;
             let (direction, local, remote) = match direction {
                 Direction::Out => ("out", filter.to_owned(), mapped),
@@ -222,7 +223,7 @@ impl RuleView {
                 qos: (deciding.qos as u8).min(1),
                 retain: deciding.keeps_retain(),
                 keep_qos0: deciding.keep_qos0,
-                priority: format!("{:?}", rule.priority).to_lowercase(),
+                priority: priorities.priority_of_filter(filter)?.word().to_owned(),
             })
         };
         set.subscriptions().filter_map(view).collect()

@@ -87,7 +87,16 @@ impl PriorityRules {
     /// The priority of a message on `topic`: the highest of the rules that match and do not yield. `was_high`:
     /// the message had high priority in its pack, and keeps it if all those rules allow that.
     pub fn priority_of(&self, topic: &str, was_high: bool) -> Option<Priority> {
-        let matches = |rule: &PriorityRule| topic::matches(&rule.filter, topic);
+        self.decide(|rule| topic::matches(&rule.filter, topic), was_high)
+    }
+
+    /// The priority of the topics of `filter`, apart from those that a narrower or overlapping rule matches too.
+    pub fn priority_of_filter(&self, filter: &str) -> Option<Priority> {
+        self.decide(|rule| topic::covers(&rule.filter, filter), false)
+    }
+
+    #[inline]
+    fn decide(&self, matches: impl Fn(&PriorityRule) -> bool, was_high: bool) -> Option<Priority> {
         let yields = |rule: &PriorityRule| rule.yields_to.iter().any(|other| matches(&self.0[*other]));
         let mut deciding = self.0.iter().filter(|rule| matches(rule) && !yields(rule));
         let highest = deciding.clone().map(|rule| rule.priority).min()?;

@@ -365,7 +365,6 @@ impl OverviewSampler {
                 (known.best_per_s > 0.0).then(|| (link.backlog() as f64 / known.best_per_s).ceil() as u64)
             }
         };
-        let last_outage = self.uplinks.history(link, status).outages.into_iter().next();
         LinkView {
             name: link.name.clone(),
             url: link.address.clone(),
@@ -383,7 +382,7 @@ impl OverviewSampler {
             next_try_ms: link.next_attempt.map(|at| at.saturating_sub(now)),
             waiting: link.queue_messages,
             drain_s: if link.backlog() > 0 { drain } else { None },
-            activity: LinkActivity::new(link, last_outage.map(|outage| outage.duration_ms)),
+            activity: LinkActivity::new(link, self.last_outage(link).map(|outage| outage.millis)),
         }
     }
 

@@ -1,5 +1,7 @@
 //! The outages and the data volume of each connection to a central broker, since the start.
 //!
+//! An outage that ends at a standby is listed until the failback, which is no outage of its own.
+//!
 //! Both come from the samples of a status, so several outages between two samples count as one. Times are the
 //! process's uptime. Bounds for each connection: [`OUTAGES_MAX`] outages, [`VOLUMES_MAX`] byte counts.
 
@@ -47,6 +49,10 @@ struct RecordedOutage {
     is_ongoing: bool,
     is_lower_bound: bool,
     error: Option<String>,
+    /// Whether the outage has ended at a standby, and the primary is not back yet.
+    is_at_standby: bool,
+    /// The time from `end` until the failback.
+    standby_millis: u64,
 }
 
 /// The latest outage of a connection, once it is over.
@@ -90,8 +96,8 @@ impl UplinkHistories {
         let Some(uplink) = self.0.get(&link.name) else { return LinkHistory::default() };
         let outage = |recorded: &RecordedOutage| Outage {
             since: (status.started_wall + recorded.end).saturating_sub(recorded.millis),
-            duration_ms: recorded.millis,
-            ongoing: recorded.is_ongoing,
+            duration_ms: recorded.millis + recorded.standby_millis,
+            ongoing: recorded.is_ongoing || recorded.is_at_standby,
             error: recorded.error.clone(),
         };
         let first = uplink.volumes.front().copied().unwrap_or_default();
@@ -114,11 +120,25 @@ impl UplinkHistories {
 impl UplinkHistory {
     fn record_outage(&mut self, link: &LinkSnapshot, status: &Status, known: ConnectionHistory) {
         let ConnectionHistory { offline_ms, is_lower_bound, .. } = known;
-        let has_reconnected = self.reconnects < link.reconnects;
+        let mut has_reconnected = self.reconnects < link.reconnects;
         self.reconnects = link.reconnects;
         let connected_ms = link.connected_since.map_or(0, |since| status.now().saturating_sub(since));
         let end = status.uptime_ms.saturating_sub(connected_ms);
-        let error = link.last_error.as_deref().map(|error| reason(error).to_owned());
+
+        let is_connected = link.connected_since.is_some();
+        let mut is_at_standby = is_connected && link.home_away_since.is_some();
+        if let Some(failover) = self.outages.iter_mut().find(|recorded| recorded.is_at_standby) {
+            let is_back = is_connected && !is_at_standby;
+            failover.standby_millis =
+                if is_back { end } else { status.uptime_ms }.saturating_sub(failover.end);
+            failover.is_at_standby = !is_back;
+            // Record neither the failback, nor a second failover for an outage of the standby.
+            has_reconnected &= !is_back;
+            is_at_standby = false;
+        }
+
+        let error = if is_at_standby { &link.home_error } else { &link.last_error };
+        let error = error.as_deref().map(|error| reason(error).to_owned());
         if let Some(recorded) = self.outages.front_mut().filter(|recorded| recorded.is_ongoing) {
             let millis = (recorded.millis + end).saturating_sub(recorded.end);
             let is_same_outage = offline_ms.is_none_or(|offline| offline + ROUNDING_MILLIS >= millis);
@@ -127,8 +147,9 @@ impl UplinkHistory {
                     end,
                     millis,
                     is_ongoing: offline_ms.is_some(),
-                    is_lower_bound: recorded.is_lower_bound,
                     error: error.or(recorded.error.take()),
+                    is_at_standby,
+                    ..*recorded
                 };
                 return;
             }
@@ -142,7 +163,15 @@ impl UplinkHistory {
         };
         self.outages.truncate(OUTAGES_MAX - 1);
         let is_ongoing = offline_ms.is_some();
-        self.outages.push_front(RecordedOutage { end, millis, is_ongoing, is_lower_bound, error });
+        self.outages.push_front(RecordedOutage {
+            end,
+            millis,
+            is_ongoing,
+            is_lower_bound,
+            error,
+            is_at_standby,
+            standby_millis: 0,
+        });
         self.outages_total += 1;
     }
 
@@ -210,6 +239,22 @@ mod tests {
         sample(watch, 30, offline(4, 2));
         let history = sample(watch, 35, offline(1, 3));
         assert_eq!(outages(&history), [(34, 1, true), (26, 4, false), (22, 2, false), (7, 11, false)]);
+    }
+
+    #[test]
+    fn an_outage_that_ends_at_a_standby_lasts_until_the_failback_and_hides_no_outage_of_the_standby() {
+        let watch = &mut OverviewSampler::default();
+        let at_standby = |link| LinkSnapshot { home_away_since: Some(START + 10_000), ..link };
+        sample(watch, 5, connected(2, 0));
+        sample(watch, 15, offline(5, 0));
+        sample(watch, 45, at_standby(connected(40, 1)));
+        assert_eq!(outages(&sample(watch, 100, at_standby(connected(40, 1)))), [(10, 90, true)]);
+
+        sample(watch, 205, at_standby(offline(5, 1)));
+        sample(watch, 225, at_standby(connected(220, 2)));
+        sample(watch, 615, connected(610, 3));
+        let history = sample(watch, 700, connected(610, 3));
+        assert_eq!((outages(&history), history.outages_total), (vec![(200, 20, false), (10, 600, false)], 2));
     }
 
     #[test]
