@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::harness::{Gateway, Login, Message, Version, admin};
+use crate::harness::{Gateway, Login, Message, Version, admin, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
 use crate::page::{
@@ -167,4 +167,87 @@ fn a_backlog_is_purged_in_one_step_and_stays_purged_after_a_kill() {
     gateway.restart();
     let after = figures(&gateway);
     assert_eq!((&after["messages"], &after["bytes"]), (&json!(1), &before["bytes"]));
+}
+
+#[test]
+fn the_topic_of_a_queue_never_means_the_bridge_of_that_name() {
+    let Some(program) = chromium() else { return };
+    let bridge = |name: &str| {
+        let url = format!("mqtt://127.0.0.1:{}", free_port());
+        format!(
+            "[[bridge]]\nname = '{name}'\nclient_id = '{name}'\nurl = '{url}'\nout = [{{ filter = 'plant/#' }}]\n"
+        )
+    };
+    let jobs = "[[queue_def]]\nname = 'jobs'\nbind = ['plant/#']\n";
+    let gateway = with_web_ui(&[jobs, &bridge("datacenter"), &bridge("cloud")].concat());
+    fill(&gateway, "plant/level", 3);
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    move_to(&mut browser, "jobs", "$queue/datacenter");
+    click(&mut browser, "Create and move");
+    shows(&mut browser, "Moved 3 messages to $queue/datacenter.");
+    go(&mut browser, "queues?find=$queue/data");
+    shows(&mut browser, "1 queue with messages");
+    shows(&mut browser, "datacenter named queue");
+
+    let purged = gateway.run(&["queue", "purge", "$queue/cloud", "--yes"]);
+    assert!(!purged.status.success(), "{}", purged.output);
+    let moved = gateway.run(&["queue", "move", "$queue/datacenter", "--to", "/queue/cloud"]);
+    assert_eq!(moved.output, "3 messages\nCreated the queue \"cloud\".\n");
+    let lengths =
+        [("$bridge/cloud", 3), ("$bridge/datacenter", 3), ("cloud", 3), ("datacenter", 0), ("jobs", 0)];
+    let mut queues = named_queues(&gateway);
+    queues.sort();
+    assert_eq!(queues, lengths.map(|(name, length)| (name.to_owned(), length)));
+}
+
+#[test]
+fn a_target_that_cannot_exist_is_refused_without_a_question() {
+    let Some(program) = chromium() else { return };
+    let gateway = with_web_ui(DEFAULTS);
+    fill(&gateway, "$queue/jobs", 2);
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    for (target, reason) in [
+        ("w/#", "is invalid"),
+        ("$bridge/nope", "bridge"),
+        ("$queue/", "is invalid"),
+        ("$client/x", "subscribing"),
+    ] {
+        move_to(&mut browser, "jobs", target);
+        browser.until(&format!("state.error.includes({})", json!(reason)));
+        assert_eq!(browser.value("document.querySelector('dialog')"), json!(null), "{target}");
+    }
+    assert_eq!(named_queues(&gateway), [("jobs".to_owned(), 2)]);
+}
+
+#[test]
+fn a_running_move_is_stopped_from_any_tab_and_loses_nothing() {
+    let Some(program) = chromium() else { return };
+    let gateway = with_web_ui("[[queue_def]]\nname = 'old'\n");
+    fill(&gateway, "$queue/jobs", 2000);
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    // The second request waits for the test.
+    browser.value(
+        "window.steps = 0; window.truly = fetch; window.seen = new Promise((go) => { window.go = go; });
+         window.fetch = async (url, options) => {
+           if (url.endsWith('/move') && ++steps > 1) await seen;
+           return truly(url, options);
+         }; 0",
+    );
+    move_to(&mut browser, "jobs", "old");
+    browser.until("steps === 2");
+    go(&mut browser, "devices");
+    browser.until("document.querySelector('.move') === null");
+    click(&mut browser, "Stop");
+    browser.value("go()");
+
+    shows(&mut browser, "messages remain: you have stopped it.");
+    assert_eq!(browser.value("steps"), 2);
+    let [(_, left), (_, moved)] = named_queues(&gateway)[..] else { panic!("two queues") };
+    assert!(left > 0 && moved > 0 && left + moved == 2000, "{left} and {moved}");
 }

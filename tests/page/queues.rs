@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
-use crate::page::{click, open_with_key, shows};
+use crate::page::{click, go, open_with_key, shows};
 use crate::stomp::client::Stomp;
 use crate::stomp::delays::{LONG_DELAY, pause_queues};
 
@@ -195,12 +195,14 @@ fn a_purge_that_cannot_finish_says_why() {
     worker.take().unwrap();
     let mut browser = Browser::start(program);
     open_with_key(&mut browser, &gateway);
-    prepare_purge(&mut browser, "jobs");
-    click(&mut browser, "Delete all");
-    shows(
-        &mut browser,
-        "Deleted 0 messages. 1 message remains: 1 in flight until a consumer acknowledges them.",
-    );
+    go(&mut browser, "queue/jobs");
+    click(&mut browser, "Delete all…");
+    shows(&mut browser, "All messages are in flight, and cannot be deleted.");
+
+    // The consumer has left, so a new message is not in flight.
+    drop(worker);
+    fill(&gateway, "$queue/jobs", 1);
+    shows(&mut browser, "Consumers: 0.");
 
     // Each step takes ten seconds, and only the third deletes a message.
     browser.value(

@@ -7,11 +7,12 @@ use tidegate_access::Rights;
 use tidegate_access::explain::in_short;
 use tidegate_model::bridge::BRIDGE_PREFIX;
 use tidegate_model::rejections::text::plain;
+use tidegate_model::status::without_queue_prefix;
 use tidegate_model::topic::QUEUE_PREFIX;
 
 use super::queues::call;
 use crate::http::authorize::{PasswordUser, reject};
-use crate::request::queues::{QueueRequest, QueueResponse};
+use crate::request::queues::{QueueLine, QueueRequest, QueueResponse};
 use crate::request::{NoReply, RequestError, Requester};
 
 /// The length at which a name is truncated in an error.
@@ -47,8 +48,13 @@ pub(super) async fn check_queue(
     topics: &[&str],
 ) -> Result<()> {
     if !queue.starts_with(BRIDGE_PREFIX) {
-        check_topics(broker, user, &[format!("{QUEUE_PREFIX}{queue}").as_str()]).await?;
-        if !may_be_a_bridge(broker, queue).await? {
+        let QueueResponse::Queues(queues) = call(broker, QueueRequest::Queues, "").await? else {
+            return Err(RequestError::from(NoReply::Timeout).into());
+        };
+        let exists = queues.iter().any(|one| one.name == queue);
+        let label = without_queue_prefix(queue).filter(|_| !exists).unwrap_or(queue);
+        check_topics(broker, user, &[format!("{QUEUE_PREFIX}{label}").as_str()]).await?;
+        if !may_be_a_bridge(&queues, queue) {
             return Ok(());
         }
     }
@@ -56,13 +62,10 @@ pub(super) async fn check_queue(
 }
 
 /// Whether `name` may refer to a bridge's queue, which the broker also finds without the prefix `$bridge/`.
-async fn may_be_a_bridge(broker: &Requester, name: &str) -> Result<bool, RequestError> {
+fn may_be_a_bridge(queues: &[QueueLine], name: &str) -> bool {
     fn bridge(name: &str) -> Option<&str> {
         name.split([':', '/']).next()
     }
-    let QueueResponse::Queues(queues) = call(broker, QueueRequest::Queues, "").await? else {
-        return Err(NoReply::Timeout.into());
-    };
     let mut bridges = queues.iter().filter_map(|queue| queue.of_bridge());
-    Ok(bridges.any(|one| bridge(one) == bridge(name)))
+    bridges.any(|one| bridge(one) == bridge(name))
 }

@@ -2,7 +2,7 @@
 //!
 //! | name | queues |
 //! |---|---|
-//! | `orders` | the named queue |
+//! | `orders`, `$queue/orders` or `/queue/orders` | the named queue; with a prefix never another queue |
 //! | `$bridge/dc`, or `dc` if no named queue is called so | all queues of the bridge |
 //! | `$bridge/dc/a` | all queues for its central broker `a` |
 //! | either with `:high`, `:live`, `:normal` or `:low` | those of that priority |
@@ -14,7 +14,7 @@
 //! client of that name.
 
 use tidegate_model::bridge::queue_names::BridgeQueueSelector;
-use tidegate_model::status::QueueKind;
+use tidegate_model::status::{QueueKind, without_queue_prefix};
 use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{GroupKey, Priority, QueueKey, SessionKey, SharedSort};
 
@@ -116,7 +116,17 @@ impl ResolvedQueues {
 
 /// The named queue that is called `name` in a command.
 pub(super) fn named_queue(name: &str, groups: &Groups) -> Option<GroupKey> {
-    groups.by_name().get(&*format!("{QUEUE_PREFIX}{name}")).copied()
+    groups.by_name().get(&*queue_topic(name, groups)).copied()
+}
+
+/// The topic of the named queue that is called `name` in a command. A prefix is part of the name only for an
+/// existing queue that has it, which could not be reached otherwise.
+pub(super) fn queue_topic(name: &str, groups: &Groups) -> String {
+    let whole = format!("{QUEUE_PREFIX}{name}");
+    match without_queue_prefix(name) {
+        Some(label) if !groups.by_name().contains_key(&*whole) => format!("{QUEUE_PREFIX}{label}"),
+        _ => whole,
+    }
 }
 
 /// Fails if `name` stands for the queue of a session or a shared subscription, whether that exists or not.

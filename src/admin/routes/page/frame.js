@@ -3,7 +3,7 @@
 import { fill, h } from './dom.js';
 import { duration, shortened, size, timestamp } from './format.js';
 import { state } from './state.js';
-import { alert } from './widgets.js';
+import { alert, button } from './widgets.js';
 
 /** @import { Child } from './dom.js' */
 /** @import { Overview } from './types.js' */
@@ -27,10 +27,10 @@ export function drawFrame(tab, content) {
   fill(element('foot'), overview && footer(overview));
 }
 
-/** An action may have done a part before it failed. @param {string} progress @param {string} result @param {string} error */
+/** An action may have done a part before it failed. @param {typeof state.progress} progress @param {string} result @param {string} error */
 const notices = (progress, result, error) => (progress || result || error)
   && h('div', { class: 'notices' },
-    progress && h('p', { class: 'progress' }, progress),
+    progress && h('p', { class: 'progress' }, progress.text, ' ', button('Stop', progress.stop)),
     result && h('p', { class: 'result', role: 'status' }, result),
     alert(error));
 

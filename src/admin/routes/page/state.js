@@ -27,8 +27,8 @@ export const state = {
   error: '',
   /** What the user's last action has done. */
   result: '',
-  /** How far a purge or a move has come. It stops if the user leaves the page. */
-  progress: '',
+  /** How far a purge or a move has come. @type {{ text: string, stop: () => void } | null} */
+  progress: null,
 };
 
 export const isOperator = () => state.login.rights === 'operator';
@@ -57,6 +57,6 @@ export function changeLogin(login) {
   state.ended = login.rights ? '' : login.ended ?? 'unknown';
   // Only a response of the gateway changes a login, so the sign-in form never stands beside "No response".
   Object.assign(state, { respondedAt: Date.now(), unreachable: false });
-  Object.assign(state, { overview: null, error: '', result: '', progress: '' });
+  Object.assign(state, { overview: null, error: '', result: '', progress: null });
   events.dispatchEvent(new Event('login'));
 }

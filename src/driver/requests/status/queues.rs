@@ -8,7 +8,9 @@ use tidegate_admin::request::paging::{PageWindow, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
 use tidegate_broker::Broker;
 use tidegate_model::bridge::queue_names::BridgeQueueSelector;
-use tidegate_model::status::{QueueFigures, QueueStatus, QueueTotals, dropped_when_full};
+use tidegate_model::status::{
+    QueueFigures, QueueStatus, QueueTotals, dropped_when_full, without_queue_prefix,
+};
 use tidegate_model::{SharedSort, Wall, natural_order};
 use tidegate_net::hub::Hub;
 
@@ -141,7 +143,9 @@ fn list<'a, All: Iterator<Item = QueueFigures<'a>>>(
     let mut empty = 0;
     let is_found = |queue: &QueueFigures<'_>| {
         let name = if queue.kind == QueueKind::Named { queue.label() } else { queue.name };
-        name.to_lowercase().contains(&find)
+        let label = without_queue_prefix(&find).filter(|_| queue.kind == QueueKind::Named);
+        let name = name.to_lowercase();
+        name.contains(&find) || label.is_some_and(|label| name.starts_with(label))
     };
     let keys = queues()
         .filter(|queue| find.is_empty() || is_found(queue))
