@@ -16,6 +16,7 @@ mod moves;
 mod navigation;
 mod problems;
 mod queues;
+mod remedies;
 mod secrets;
 mod states;
 mod stomp;

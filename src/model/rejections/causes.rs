@@ -377,8 +377,7 @@ causes! {
     /// The disk has no room for the client's message.
     DiskFull "disk_full"
         "{who} cannot publish to {detail}."
-        Run("To see what fills the disk", "tidegate status"),
-        Run("To delete an unused session", "tidegate session end CLIENT");
+        Run("To see what fills the disk", "tidegate status");
     /// A queue has no room for the client's message.
     QueueFull "queue_full"
         "{who} cannot publish to {detail}."

@@ -41,6 +41,21 @@ pub struct QueueStatus {
     /// For the problems: whether its limits leave no room for another message of its mean size.
     #[serde(skip)]
     pub is_full: bool,
+    /// For the remedies: whether a bridge takes its messages.
+    #[serde(skip)]
+    pub forwarding: Forwarding,
+}
+
+/// Whether a bridge takes the messages of a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Forwarding {
+    /// No bridge does.
+    #[default]
+    Local,
+    /// A bridge does once it has an unmetered uplink, because of `budget.hold_low`.
+    AwaitsUnmetered,
+    /// A bridge does whenever it is connected.
+    Forwarded,
 }
 
 impl QueueStatus {

@@ -3,7 +3,7 @@
 //! Each shape in which the gateway reports a queue is one conversion from it: [`QueueStatus`] here, and the views and
 //! lines of the admin interface there.
 
-use super::{QueueKind, QueueStatus, causes};
+use super::{Forwarding, QueueKind, QueueStatus, causes};
 use crate::{Calendar, QueueId, Wall};
 
 /// All figures of one queue, or of all queues of one owner. They allocate nothing, since each queue has them while
@@ -40,6 +40,8 @@ pub struct QueueFigures<'a> {
     pub spilled: bool,
     /// Whether its limits leave no room for another message of its mean size.
     pub is_full: bool,
+    /// Whether a bridge takes its messages.
+    pub forwarding: Forwarding,
     /// How many messages have joined the queue, were delivered, or were dropped.
     pub counters: QueueCounters,
     /// When the oldest message was published that nobody has acknowledged, as far as it is known.
@@ -123,6 +125,7 @@ impl<'a> QueueFigures<'a> {
             oldest_age_ms: self.oldest_age_millis(calendar, now),
             spilled: self.spilled,
             is_full: self.is_full,
+            forwarding: self.forwarding,
             dropped: causes([
                 ("denied", counters.denied),
                 ("expired", counters.expired),

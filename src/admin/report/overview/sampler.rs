@@ -101,6 +101,8 @@ pub struct OverviewSampler {
     local_drops: (u64, u64),
     /// The counters at the last recorded minute.
     minute_totals: Option<Totals>,
+    /// The disk space in use at the last sample of a whole status.
+    used_bytes: u64,
     /// The largest backlog since the last recorded minute.
     peak_waiting: u32,
     /// Whether a bridge was offline since the last recorded minute.
@@ -195,6 +197,7 @@ impl OverviewSampler {
     /// Samples a whole status, for the rates of its queues too.
     pub fn sample_with_rates(&mut self, status: &Status) {
         self.sample(status);
+        self.used_bytes = status.store.used_bytes;
         let Totals { uptime_ms: now, received, sent, .. } = self.last_totals;
         if self.rate_samples.back().is_some_and(|last| now.saturating_sub(last.at) < SAMPLE_MILLIS_MIN) {
             return;
@@ -310,8 +313,8 @@ impl OverviewSampler {
             return None;
         }
         let used = |back: usize| u64::from(self.minutes[last - back].used_kib) << 10;
-        // A disk that has stopped filling in the last minutes gets no forecast.
-        if used(0) <= used(FORECAST_MINUTES_MIN) {
+        // A disk that has stopped filling in the last minutes, or was emptied just now, gets no forecast.
+        if used(0).min(self.used_bytes) <= used(FORECAST_MINUTES_MIN) {
             return None;
         }
         let grown = used(0).checked_sub(used(span)).filter(|grown| *grown > 0)?;

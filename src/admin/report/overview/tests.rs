@@ -435,7 +435,8 @@ fn a_full_disk_comes_before_a_link_that_is_away() {
     assert_eq!(overview.health.problems[0].code, "disk_full");
     let text = &overview.health.text;
     assert!(
-        text.starts_with("New messages for long queues are rejected") && !text.contains("has room for"),
+        text.starts_with("Delivery continues, but long queues get no more room")
+            && !text.contains("has room for"),
         "{text}"
     );
     let end = "960 messages wait on disk, the oldest for 16 min.";

@@ -7,7 +7,7 @@
 /**
  * @typedef {object} Overview
  * @property {number} now
- * @property {{ id: string, name: string, version: string, started: number }} gateway
+ * @property {{ id: string, name: string, version: string, started: number, flags: string }} gateway
  * @property {{ state: string, headline: string, text: string, problems: Problem[] }} health
  * @property {Flow} flow
  * @property {{ connected: number, offline: number }} clients

@@ -44,9 +44,32 @@ export const foldedList = (items, shown) => h('div', {},
   items.length > shown
     && h('details', {}, h('summary', {}, `${items.length - shown} more`), h('ul', {}, items.slice(shown))));
 
+/** A word for a shell, in which quoted text may have blanks. */
+const SHELL_WORD = /(?:'[^']*'|\\.|[^ '\\])+/g;
+/** The commands in remedies that take no configuration. */
+const WITHOUT_FLAGS = ['passwd', 'init', 'version'];
+
+/** A command line for this gateway, with the flags that select it. @param {string} line */
+export function gatewayCommand(line) {
+  /** @type {string[][]} */
+  const commands = [[]];
+  for (const word of line.match(SHELL_WORD) ?? []) {
+    if (word === '&&') commands.push([]);
+    else commands[commands.length - 1].push(word);
+  }
+  const flags = state.overview?.gateway.flags;
+  for (const words of commands) {
+    const [program, verb] = words.filter((word) => word !== 'sudo');
+    if (!flags || program !== 'tidegate' || WITHOUT_FLAGS.includes(verb)) continue;
+    words.splice(words.includes('--') ? words.indexOf('--') : words.length, 0, flags);
+  }
+  return h('code', {}, commands.map((words) => words.join(' ')).join(' && '));
+}
+
 /** A remedy. Each command is marked for copying, and ends its line. @param {RemedyStep[]} steps */
-export const remedySteps = (steps) => steps.map(({ text, command }) =>
-  h('span', {}, command ? [`${text}: `, h('code', {}, command), h('br', {})] : `${text} `));
+export const remedySteps = (steps) => steps.map(({ text, command, place }) => h('span', {}, command
+  ? [`${text}: `, place === 'gateway' ? gatewayCommand(command) : h('code', {}, command), h('br', {})]
+  : `${text} `));
 
 /** Elements whose action is running. Disabling them would take the keyboard focus away. */
 const busy = new WeakSet();

@@ -33,6 +33,8 @@ pub struct StalledSession {
     pub publishers: PublisherImpact,
     /// The owners of the other queues that hold the same messages, as text for a person.
     pub shares_with: Option<String>,
+    /// The remedy for all those queues together.
+    pub shared_remedy: Option<Remedy>,
     /// Set if the session holds little of the disk, so that deleting it would not help: the number of all stalled
     /// sessions.
     pub small_among: Option<u64>,
@@ -122,6 +124,9 @@ impl StalledSession {
     }
 
     fn remedy(&self) -> Remedy {
+        if let Some(remedy) = &self.shared_remedy {
+            return remedy.clone();
+        }
         match &self.shell_word {
             Some(word) if self.is_connected => {
                 Remedy::from("Restart that client.").run("For details", format!("tidegate why {word}"))

@@ -5,7 +5,7 @@ import { h } from '../dom.js';
 import { counted, duration, number, queueLabel, rate, size, transactionText } from '../format.js';
 import { pager, pagingOf, refilter, search, table, toolbar } from '../list.js';
 import { link } from '../route.js';
-import { messageTabs, note, section, toggle } from '../widgets.js';
+import { gatewayCommand, messageTabs, note, section, toggle } from '../widgets.js';
 
 /** @import { Overview, QueueList, QueueView } from '../types.js' */
 /** @typedef {import('../list.js').Column<QueueView>} Column */
@@ -47,7 +47,7 @@ export const preparedTransactions = ({ prepared: { total, oldest }, now }) => to
       h('div', {}, h('b', {}, one.xid), h('small', {}, transactionText(one))),
       h('span', { class: 'soft' }, `for ${duration(now - one.since)}`)))),
     note(total > oldest.length && `${number(total - oldest.length)} more are not listed. `,
-      'To list and decide them on the gateway: ', h('code', {}, 'tidegate txn list')));
+      'To list and decide them on the gateway: ', gatewayCommand('tidegate txn list')));
 
 /** @type {import('../state.js').Loader} */
 export async function loadQueues({ params }) {
