@@ -1,5 +1,6 @@
 //! What the web UI and the commands say of a decision is what the gateway does.
 
+use crate::broker::access::Place;
 use crate::harness::{GatewayOptions, Login, Message, Random, Version, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
@@ -107,4 +108,38 @@ fn a_stomp_worker_that_has_left_is_found_once_by_its_client_id() {
     shows(&mut browser, "(worker-1) offline");
     let why = gateway.run(&["why", "worker-1"]).output;
     assert!(why.starts_with("worker-1 has been offline for "), "{why}");
+}
+
+#[test]
+fn a_viewer_is_told_what_was_not_checked_and_not_the_mistake_in_a_file() {
+    let Some(program) = chromium() else { return };
+    let (options, folder) = Place::new()
+        .users_stored_with(&["pump"], &[])
+        .rules("allow all %u/# user *\n")
+        .config("[admin]\nviewers = ['pump']\n")
+        .options();
+    let address = format!("127.0.0.1:{}", free_port());
+    let gateway =
+        options.set(&format!("admin.http={address}")).expect_error("reload_failed").start_in(folder);
+    std::fs::write(gateway.folder().join("tidegate.toml"), "[queue]\nmesages_max = 5\n").unwrap();
+    assert!(!gateway.run(&["reload"]).status.success());
+    let mut browser = Browser::start(program);
+    browser.open(&format!("http://{address}/"));
+    sign_in(&mut browser, "pump");
+
+    shows(&mut browser, "A file of the configuration is refused");
+    assert_eq!(
+        browser
+            .value("fetch('api/v1/overview').then((it) => it.text()).then((it) => it.includes('mesages'))"),
+        false
+    );
+
+    go(&mut browser, "access");
+    shows(&mut browser, "Check the ACL");
+    submit(
+        &mut browser,
+        "document.querySelector('.check-acl form')",
+        &[("user", "boiler"), ("topic", "boiler/level")],
+    );
+    shows(&mut browser, "Whether this user exists is checked only for operators.");
 }

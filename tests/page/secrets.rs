@@ -37,6 +37,33 @@ fn the_next_operator_in_a_tab_does_not_see_a_generated_password() {
 }
 
 #[test]
+fn a_generated_password_is_in_sight_on_a_phone_and_outlasts_a_change_of_the_tab() {
+    let Some(program) = chromium() else { return };
+    let (_gateway, url) = with_operators(RULES, "");
+    let mut browser = Browser::start(program);
+    browser.look(390, 400, "light");
+    browser.open(&format!("{url}#access"));
+    sign_in(&mut browser, "ann");
+
+    let row = "document.querySelector('.users a[href=\"#access/pump\"]')";
+    let field = "document.querySelector('.password [name=name]')";
+    for _ in 0..2 {
+        browser.until(&format!("{row} !== null"));
+        browser.value(&format!("{row}.click()"));
+        browser.until(&format!("{field}?.value === 'pump'"));
+        browser.value("scrollTo(0, 300)");
+        generate(&mut browser, "pump");
+        browser.until("document.querySelector('.outcome code').getBoundingClientRect().top > 0");
+        browser.value(&format!("{field}.value = 'olga'"));
+    }
+
+    go(&mut browser, "devices");
+    browser.until("document.querySelector('.outcome') === null");
+    go(&mut browser, "access");
+    shows(&mut browser, "The new password of pump");
+}
+
+#[test]
 fn operators_see_their_own_generated_password_until_the_next_login() {
     let Some(program) = chromium() else { return };
     let (_gateway, url) = with_operators(RULES, "");

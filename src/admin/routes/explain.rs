@@ -94,6 +94,9 @@ async fn explain_access(
         Some(identity) => identity.method.has_password(),
         None => is_own || !matches!(role, Some(Extension(Role::Viewer))),
     };
+    if user.is_some() && session.is_none() && !needs_password {
+        warnings.push("Whether this user exists is checked only for operators.".to_owned());
+    }
     let obstacle = match user {
         Some(user) if needs_password => LoginObstacle::find(&operators, user),
         _ => None,

@@ -7,7 +7,7 @@ import { counted, number } from '../format.js';
 import { PAGE_SIZE, cursorOf, cursorPager, search, toolbar } from '../list.js';
 import { link } from '../route.js';
 import { isOperator, onLoginChange, state, tell } from '../state.js';
-import { actions, button, columns, field, form, note, section } from '../widgets.js';
+import { actions, button, columns, field, form, gatewayCommand, note, section } from '../widgets.js';
 import { aclCheck } from './acl.js';
 import { account } from './login.js';
 
@@ -24,7 +24,8 @@ let changed = null;
 const endedOwnLogin = () => Boolean(changed?.isOwn) && state.ended === 'new_password';
 
 onLoginChange(() => { if (!endedOwnLogin()) changed = null; });
-addEventListener('hashchange', () => { if (!endedOwnLogin()) changed = null; });
+// A generated password outlasts a change of the tab, since it cannot be shown again.
+addEventListener('hashchange', () => { if (!changed?.password && !endedOwnLogin()) changed = null; });
 
 /** For the sign-in form. */
 export const ownPassword = () => changed && outcome(changed);
@@ -41,7 +42,7 @@ export async function loadAccess({ name, params }) {
   return () => [
     changed && outcome(changed),
     list.acl_changed && h('p', { class: 'warn', role: 'status' }, 'The ACL file differs from the one in force. To apply it, run ',
-      h('code', {}, 'tidegate reload'), ' on the gateway.'),
+      gatewayCommand('tidegate reload'), ' on the gateway.'),
     columns(list.file ? [passwordForm(name), users(list, params)] : [none], [aclCheck(), account()]),
   ];
 }
@@ -81,6 +82,15 @@ async function setPassword({ name, password }, element) {
   changed = { name, ...result, isOwn };
   if (logins !== state.logins && !endedOwnLogin()) changed = null;
   element.reset();
+  scrollTo(0, 0);
+}
+
+/** Fills the form in, also if the address has this user already. @param {string} name */
+function offerPassword(name) {
+  const field = document.querySelector('.password [name=name]');
+  if (field instanceof HTMLInputElement) field.value = name;
+  scrollTo(0, 0);
+  /** @type {HTMLElement | null} */ (document.querySelector('.password [name=password]'))?.focus();
 }
 
 /** @param {string} name */
@@ -122,5 +132,5 @@ const userRow = ({ name, rights }) => h('li', {},
   h('div', {},
     h('a', { href: `#devices?${new URLSearchParams({ user: name })}`, title: 'Clients with this user' }, name),
     rights && h('small', {}, `Web UI ${rights}`)),
-  h('a', { class: 'button', href: link('access', name), onclick: () => scrollTo(0, 0) }, 'Set password'),
+  h('a', { class: 'button', href: link('access', name), onclick: () => offerPassword(name) }, 'Set password'),
   button('Delete…', () => deleteUser(name), { name }));

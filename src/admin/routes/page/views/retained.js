@@ -38,6 +38,9 @@ export async function loadRetained({ params }) {
   ];
 }
 
+/** Below `$SYS/`, only the connection state that a client has left can be deleted. @param {string} topic */
+const isDeletable = (topic) => !topic.startsWith('$SYS/') || topic.startsWith('$SYS/broker/connection/');
+
 /** @param {RetainedMessage} message */
 const row = (message) => h('li', {},
   h('div', {},
@@ -45,7 +48,7 @@ const row = (message) => h('li', {},
     h('pre', {}, payload(message)),
     h('small', {}, message.time_unknown ? 'Time unknown' : timestamp(message.at),
       message.expires != null && `, expires ${timestamp(message.expires)}`)),
-  button('Delete…', () => remove(message.topic), { name: message.topic }));
+  isDeletable(message.topic) && button('Delete…', () => remove(message.topic), { name: message.topic }));
 
 /** @param {string} topic */
 async function remove(topic) {
