@@ -19,7 +19,7 @@ use crate::config::LinkConfig;
 use crate::redact::Redactor;
 use crate::requests::{Credentials, DisconnectCause};
 use crate::targets::HealthCheckDepth;
-use crate::upstream::test_login::{TestLogin, TestLoginResult};
+use crate::upstream::login_probe::{LoginProbe, LoginProbeResult};
 
 /// Login modes that one health check or test tries.
 pub(crate) const LOGINS_MAX: usize = 6;
@@ -61,7 +61,7 @@ pub(crate) type HealthCheckFuture = Pin<Box<dyn Future<Output = HealthCheckOutco
 pub(crate) struct HealthChecker {
     config: Arc<LinkConfig>,
     dialer: Dialer,
-    test_login: TestLogin,
+    login_probe: LoginProbe,
     clock: LinkClock,
     /// The bridge's meter.
     meter: ByteMeter,
@@ -75,7 +75,7 @@ impl HealthChecker {
         let own = ByteMeter::new(&config.unmetered);
         let dialer = Dialer::new(config.clone(), lookup, own.clone());
         Self {
-            test_login: TestLogin::new(&config),
+            login_probe: LoginProbe::new(&config),
             dialer,
             config,
             clock,
@@ -98,7 +98,7 @@ impl HealthChecker {
 
     /// Whether a health check since the last call has found no session of the bridge at the primary.
     pub(crate) fn take_lost_session(&mut self) -> bool {
-        self.test_login.take_lost_session()
+        self.login_probe.take_lost_session()
     }
 
     /// Starts a health check. `login_history` is that of the bridge.
@@ -107,7 +107,7 @@ impl HealthChecker {
         depth: HealthCheckDepth,
         login_history: &[Box<str>],
     ) -> HealthCheckFuture {
-        self.test_login.recall_logins(login_history);
+        self.login_probe.recall_logins(login_history);
         Box::pin(async move {
             let result = self.run(depth).await;
             if result.is_ok() {
@@ -131,12 +131,12 @@ impl HealthChecker {
             let result =
                 timeout(Duration::from_millis(millis), self.log_in(stream, login, &mut is_rejected)).await;
             match result.map_err(|_| HealthCheckError::LoginTimeout(millis))? {
-                TestLoginResult::Accepted => return Ok(()),
-                TestLoginResult::TryAgain => {}
-                TestLoginResult::Failed(why) if is_rejected || self.test_login.is_rejected() => {
+                LoginProbeResult::Accepted => return Ok(()),
+                LoginProbeResult::TryAgain => {}
+                LoginProbeResult::Failed(why) if is_rejected || self.login_probe.is_rejected() => {
                     return Err(HealthCheckError::Rejected(redactor.text(&why)));
                 }
-                TestLoginResult::Failed(why) => {
+                LoginProbeResult::Failed(why) => {
                     return Err(HealthCheckError::LoginFailed(redactor.text(&why)));
                 }
             }
@@ -150,22 +150,26 @@ impl HealthChecker {
         stream: Box<dyn ByteStream>,
         login: Credentials,
         is_rejected: &mut bool,
-    ) -> TestLoginResult {
-        let Self { test_login, clock, .. } = self;
+    ) -> LoginProbeResult {
+        let Self { login_probe, clock, .. } = self;
         let now = || clock.now().mono;
         let mut socket = BufferedSocket::new(stream);
-        if let Err(error) = test_login.open(login, now(), &mut socket.output) {
-            return TestLoginResult::Failed(error.to_string());
+        if let Err(error) = login_probe.open(login, now(), &mut socket.output) {
+            return LoginProbeResult::Failed(error.to_string());
         }
         loop {
             let BufferedSocket { input, output, .. } = &mut socket;
-            if let Some(outcome) = test_login.receive(input, now(), output) {
+            if let Some(outcome) = login_probe.receive(input, now(), output) {
                 socket.close().await;
                 return outcome;
             }
             if let SocketEvent::Lost(why) = socket.turn(true).await {
                 *is_rejected = socket.is_rejected();
-                return if *is_rejected { TestLoginResult::Failed(why) } else { test_login.lost(why, now()) };
+                return if *is_rejected {
+                    LoginProbeResult::Failed(why)
+                } else {
+                    login_probe.lost(why, now())
+                };
             }
         }
     }

@@ -8,8 +8,8 @@ use tidegate_model::{Message, MessageHead, Mono, Qos};
 use tokio::time::timeout;
 
 use super::{
-    Report, TEST_PAYLOAD, TestClientId, TestFailure, TestFailureKind, TestProgress, TestStep, no_response,
-    plain_topic,
+    ProbeClientId, ProbeFailure, ProbeFailureKind, ProbeProgress, ProbeStep, Report, TEST_PAYLOAD,
+    no_response, plain_topic,
 };
 use crate::config::LinkConfig;
 use crate::config::kind::ProtocolKind;
@@ -27,9 +27,9 @@ const EMPTY_PACK: &str = "the pack is empty, so the unpacker's ACL is not tested
 
 /// The protocol side of a test. Call [`log_in`](Self::log_in) with new streams until it returns a connection,
 /// then one of the methods that consume the connection.
-pub(crate) struct TestExchange<'a> {
+pub(crate) struct ProbeExchange<'a> {
     config: &'a LinkConfig,
-    client_id: TestClientId,
+    client_id: ProbeClientId,
     session: Box<dyn ProtocolClient>,
     started: Instant,
     /// The stream and the number of the test's pack.
@@ -39,7 +39,7 @@ pub(crate) struct TestExchange<'a> {
 }
 
 /// A connection on which a login was sent.
-pub struct TestConnection {
+pub struct ProbeConnection {
     socket: BufferedSocket,
     /// Whether the connection broke, or the peer has closed it.
     is_lost: bool,
@@ -49,19 +49,19 @@ pub struct TestConnection {
     rejected_subscription: Option<String>,
 }
 
-impl TestConnection {
-    fn check_subscription(&self) -> Result<(), TestFailure> {
+impl ProbeConnection {
+    fn check_subscription(&self) -> Result<(), ProbeFailure> {
         match self.rejected_subscription.clone() {
             Some(why) => {
-                Err(TestFailure { step: TestStep::Subscribe, fault: TestFailureKind::Rejected, why })
+                Err(ProbeFailure { step: ProbeStep::Subscribe, fault: ProbeFailureKind::Rejected, why })
             }
             None => Ok(()),
         }
     }
 }
 
-impl<'a> TestExchange<'a> {
-    pub(crate) fn new(config: &'a LinkConfig, client_id: TestClientId) -> Self {
+impl<'a> ProbeExchange<'a> {
+    pub(crate) fn new(config: &'a LinkConfig, client_id: ProbeClientId) -> Self {
         let sequence = PackSequence { stream: date().0, number: 0, first: true, last: false };
         Self {
             config,
@@ -85,25 +85,25 @@ impl<'a> TestExchange<'a> {
         index: usize,
         login: &Credentials,
         report: Report<'_>,
-    ) -> Result<Option<TestConnection>, TestFailure> {
-        let failure = |fault, why| TestFailure { step: TestStep::Login, fault, why };
-        let mut connection = TestConnection {
+    ) -> Result<Option<ProbeConnection>, ProbeFailure> {
+        let failure = |fault, why| ProbeFailure { step: ProbeStep::Login, fault, why };
+        let mut connection = ProbeConnection {
             socket: BufferedSocket::new(stream),
             is_lost: false,
             is_resumed: false,
             rejected_subscription: None,
         };
         let opened = self.session.open(index, login.clone(), self.now());
-        opened.map_err(|error| failure(TestFailureKind::Other, error.to_string()))?;
+        opened.map_err(|error| failure(ProbeFailureKind::Other, error.to_string()))?;
         let millis = self.config.connect_timeout_millis;
         let outcome = async {
             loop {
                 match self.next(&mut connection).await {
                     UpstreamOutcome::LoginAccepted(capabilities) => {
                         connection.is_resumed = capabilities.session_presence == SessionPresence::Kept;
-                        report(TestProgress::Passed(TestStep::Login, self.identity()));
+                        report(ProbeProgress::Passed(ProbeStep::Login, self.identity()));
                     }
-                    UpstreamOutcome::Warning(text) => report(TestProgress::Warning(text)),
+                    UpstreamOutcome::Warning(text) => report(ProbeProgress::Warning(text)),
                     UpstreamOutcome::FilterRejected { filter, why } => {
                         connection.rejected_subscription = Some(format!("{filter}: {why}"));
                     }
@@ -117,15 +117,15 @@ impl<'a> TestExchange<'a> {
         if outcome.is_err() && self.session.abandon_login() {
             return Ok(None);
         }
-        match outcome.map_err(|_| failure(TestFailureKind::Offline, no_response(millis)))? {
+        match outcome.map_err(|_| failure(ProbeFailureKind::Offline, no_response(millis)))? {
             None => Ok(Some(connection)),
             Some((DisconnectCause::OtherLogin, _)) => Ok(None),
             Some((DisconnectCause::LoginRejected | DisconnectCause::Unavailable, why))
                 if !connection.is_lost =>
             {
-                Err(failure(TestFailureKind::Rejected, why))
+                Err(failure(ProbeFailureKind::Rejected, why))
             }
-            Some((_, why)) => Err(failure(TestFailureKind::Other, why)),
+            Some((_, why)) => Err(failure(ProbeFailureKind::Other, why)),
         }
     }
 
@@ -133,17 +133,17 @@ impl<'a> TestExchange<'a> {
     /// `report_topics`, and disconnects.
     pub(crate) async fn finish(
         &mut self,
-        mut connection: TestConnection,
+        mut connection: ProbeConnection,
         topic: Option<&str>,
         report_topics: &[String],
         report: Report<'_>,
-    ) -> Result<(), TestFailure> {
+    ) -> Result<(), ProbeFailure> {
         let sending = async {
             self.send_all(&mut connection, topic, report).await?;
             // Publish a test message on each report topic, without RETAIN, so that the gateway's real reports stay.
             for (topic, tag) in report_topics.iter().zip(3..) {
                 let test = message(topic, TEST_PAYLOAD, MessageTag(tag));
-                self.publish(&mut connection, TestStep::Fleet, &test, report).await?;
+                self.publish(&mut connection, ProbeStep::Fleet, &test, report).await?;
             }
             Ok(())
         };
@@ -155,12 +155,12 @@ impl<'a> TestExchange<'a> {
     /// Sends a pack without messages, and disconnects. A running unpacker acknowledges it and publishes nothing.
     pub(crate) async fn send_empty_pack(
         &mut self,
-        mut connection: TestConnection,
+        mut connection: ProbeConnection,
         topic: &str,
-    ) -> Result<(), TestFailure> {
+    ) -> Result<(), ProbeFailure> {
         let writer = Writer::new(&self.pack_head(Some(self.sequence)));
         let pack = message(topic, &writer.finish_whole(), MessageTag(1));
-        let result = self.publish(&mut connection, TestStep::Publish, &pack, &mut |_| {}).await;
+        let result = self.publish(&mut connection, ProbeStep::Publish, &pack, &mut |_| {}).await;
         self.disconnect(connection).await;
         result
     }
@@ -168,17 +168,17 @@ impl<'a> TestExchange<'a> {
     /// Waits for a message on the subscription `topic`, and disconnects.
     pub(crate) async fn await_pack(
         &mut self,
-        mut connection: TestConnection,
+        mut connection: ProbeConnection,
         topic: &str,
-    ) -> Result<(), TestFailure> {
-        let failure = |fault, why| TestFailure { step: TestStep::Subscribe, fault, why };
+    ) -> Result<(), ProbeFailure> {
+        let failure = |fault, why| ProbeFailure { step: ProbeStep::Subscribe, fault, why };
         let millis = self.config.ack_timeout_millis.min(ARRIVAL_MILLIS_MAX);
         let arrival = async {
             connection.check_subscription()?;
             loop {
                 match self.next(&mut connection).await {
                     UpstreamOutcome::Message(_) => return Ok(()),
-                    UpstreamOutcome::Over { why, .. } => return Err(failure(TestFailureKind::Other, why)),
+                    UpstreamOutcome::Over { why, .. } => return Err(failure(ProbeFailureKind::Other, why)),
                     _ => {}
                 }
             }
@@ -186,13 +186,13 @@ impl<'a> TestExchange<'a> {
         let result = timeout(Duration::from_millis(millis), arrival).await;
         self.disconnect(connection).await;
         result.map_err(|_| {
-            failure(TestFailureKind::Rejected, format!("{topic}: the test pack was not delivered"))
+            failure(ProbeFailureKind::Rejected, format!("{topic}: the test pack was not delivered"))
         })?
     }
 
-    async fn disconnect(&mut self, mut connection: TestConnection) {
+    async fn disconnect(&mut self, mut connection: ProbeConnection) {
         // End a session that the test has created, or the bridge would not notice that its own session was lost.
-        let forget = self.client_id == TestClientId::Test || !connection.is_resumed;
+        let forget = self.client_id == ProbeClientId::Test || !connection.is_resumed;
         if self
             .session
             .send(&UpstreamRequest::Leave { forget }, self.now(), &mut connection.socket.output)
@@ -209,15 +209,20 @@ impl<'a> TestExchange<'a> {
 
     async fn send_all(
         &mut self,
-        connection: &mut TestConnection,
+        connection: &mut ProbeConnection,
         topic: Option<&str>,
         report: Report<'_>,
-    ) -> Result<(), TestFailure> {
+    ) -> Result<(), ProbeFailure> {
         let config = self.config;
         let plain = plain_topic(self.config, topic);
         if let Some(topic) = plain {
-            self.publish(connection, TestStep::Publish, &message(topic, TEST_PAYLOAD, MessageTag(1)), report)
-                .await?;
+            self.publish(
+                connection,
+                ProbeStep::Publish,
+                &message(topic, TEST_PAYLOAD, MessageTag(1)),
+                report,
+            )
+            .await?;
         }
         let Some(packs) = &config.pack else { return Ok(()) };
         let mut writer = Writer::new(&self.pack_head(packs.receipts.then_some(self.sequence)));
@@ -229,30 +234,30 @@ impl<'a> TestExchange<'a> {
                 qos: Qos::AtLeastOnce,
                 ..MessageToPack::default()
             });
-            pushed.map_err(|why| TestFailure {
-                step: TestStep::Pack,
-                fault: TestFailureKind::Other,
+            pushed.map_err(|why| ProbeFailure {
+                step: ProbeStep::Pack,
+                fault: ProbeFailureKind::Other,
                 why: why.to_string(),
             })?;
         }
         let pack = message(&packs.topic, &writer.finish_whole(), MessageTag(2));
-        self.publish(connection, TestStep::Pack, &pack, report).await?;
+        self.publish(connection, ProbeStep::Pack, &pack, report).await?;
         if packed.is_none() {
-            report(TestProgress::Warning(EMPTY_PACK.to_owned()));
+            report(ProbeProgress::Warning(EMPTY_PACK.to_owned()));
         }
         let Some(topic) = config.receipt_topic() else { return Ok(()) };
         connection.check_subscription()?;
         self.await_receipt(connection, &topic).await?;
-        report(TestProgress::Passed(TestStep::Receipt, "an unpacker has stored the pack".to_owned()));
+        report(ProbeProgress::Passed(ProbeStep::Receipt, "an unpacker has stored the pack".to_owned()));
         Ok(())
     }
 
     async fn await_receipt(
         &mut self,
-        connection: &mut TestConnection,
+        connection: &mut ProbeConnection,
         topic: &str,
-    ) -> Result<(), TestFailure> {
-        let failure = |fault, why| Err(TestFailure { step: TestStep::Receipt, fault, why });
+    ) -> Result<(), ProbeFailure> {
+        let failure = |fault, why| Err(ProbeFailure { step: ProbeStep::Receipt, fault, why });
         let millis = self.config.ack_timeout_millis.min(ARRIVAL_MILLIS_MAX);
         let arrival = async {
             loop {
@@ -267,44 +272,46 @@ impl<'a> TestExchange<'a> {
         match timeout(Duration::from_millis(millis), arrival).await {
             Ok(Ok(pack::ReceiptOutcome::Taken(rejected))) => rejected.first().map_or(Ok(()), |first| {
                 failure(
-                    TestFailureKind::Rejected,
+                    ProbeFailureKind::Rejected,
                     format!("the unpacker rejects the message: {}", first.reason),
                 )
             }),
             Ok(Ok(pack::ReceiptOutcome::NotNow(why))) => {
-                failure(TestFailureKind::Rejected, format!("the unpacker cannot take the pack now: {why}"))
+                failure(ProbeFailureKind::Rejected, format!("the unpacker cannot take the pack now: {why}"))
             }
-            Ok(Ok(_)) => failure(TestFailureKind::Rejected, "the unpacker has not taken the pack".to_owned()),
-            Ok(Err(why)) => failure(TestFailureKind::Other, why),
-            Err(_) => failure(TestFailureKind::NoUnpacker, format!("{topic}: {}", no_response(millis))),
+            Ok(Ok(_)) => {
+                failure(ProbeFailureKind::Rejected, "the unpacker has not taken the pack".to_owned())
+            }
+            Ok(Err(why)) => failure(ProbeFailureKind::Other, why),
+            Err(_) => failure(ProbeFailureKind::NoUnpacker, format!("{topic}: {}", no_response(millis))),
         }
     }
 
     async fn publish(
         &mut self,
-        connection: &mut TestConnection,
-        step: TestStep,
+        connection: &mut ProbeConnection,
+        step: ProbeStep,
         message: &OutMessage,
         report: Report<'_>,
-    ) -> Result<(), TestFailure> {
+    ) -> Result<(), ProbeFailure> {
         let topic = &message.topic;
-        let failure = |fault, why| TestFailure { step, fault, why: format!("{topic}: {why}") };
+        let failure = |fault, why| ProbeFailure { step, fault, why: format!("{topic}: {why}") };
         let sent = self.session.send(
             &UpstreamRequest::Send(message.clone()),
             self.now(),
             &mut connection.socket.output,
         );
-        sent.map_err(|error| failure(TestFailureKind::Other, error.to_string()))?;
+        sent.map_err(|error| failure(ProbeFailureKind::Other, error.to_string()))?;
         let millis = self.config.ack_timeout_millis;
         // Require a subscriber only for a pack without receipts: an unpacker that a rule of the central broker
         // feeds has no subscription.
-        let needs_subscriber = step == TestStep::Pack && self.config.receipt_topic().is_none();
+        let needs_subscriber = step == ProbeStep::Pack && self.config.receipt_topic().is_none();
         let outcome = async {
             loop {
                 match self.next(connection).await {
                     UpstreamOutcome::Unrouted(_) if needs_subscriber => {
                         return Err(failure(
-                            TestFailureKind::NoUnpacker,
+                            ProbeFailureKind::NoUnpacker,
                             "nobody subscribes to it".to_owned(),
                         ));
                     }
@@ -315,22 +322,22 @@ impl<'a> TestExchange<'a> {
                     UpstreamOutcome::Over { cause, why, .. } => {
                         return Err(failure(fault_of_close(cause, self.config.kind), why));
                     }
-                    UpstreamOutcome::Warning(text) => report(TestProgress::Warning(text)),
+                    UpstreamOutcome::Warning(text) => report(ProbeProgress::Warning(text)),
                     _ => {}
                 }
             }
         };
         let outcome = timeout(Duration::from_millis(millis), outcome).await;
-        outcome.map_err(|_| failure(TestFailureKind::Other, no_response(millis)))??;
-        report(TestProgress::Passed(step, format!("{topic} acknowledged")));
+        outcome.map_err(|_| failure(ProbeFailureKind::Other, no_response(millis)))??;
+        report(ProbeProgress::Passed(step, format!("{topic} acknowledged")));
         while let Some(UpstreamOutcome::Warning(text)) = self.receive(connection) {
-            report(TestProgress::Warning(text));
+            report(ProbeProgress::Warning(text));
         }
         Ok(())
     }
 
     /// Writes what is pending, and reads until the central broker has said something.
-    async fn next(&mut self, connection: &mut TestConnection) -> UpstreamOutcome {
+    async fn next(&mut self, connection: &mut ProbeConnection) -> UpstreamOutcome {
         loop {
             let outcome = self.receive(connection);
             self.session.take_output(&mut connection.socket.output);
@@ -349,7 +356,7 @@ impl<'a> TestExchange<'a> {
     }
 
     /// Decodes the next outcome. Keeps the receipt of the test's pack, which may come before its PUBACK.
-    fn receive(&mut self, connection: &mut TestConnection) -> Option<UpstreamOutcome> {
+    fn receive(&mut self, connection: &mut ProbeConnection) -> Option<UpstreamOutcome> {
         let outcome = self.session.receive(&mut connection.socket.input, self.now())?;
         if let UpstreamOutcome::Message(message) = &outcome
             && let Some(receipt) = Receipt::decode(&message.payload)
@@ -374,27 +381,27 @@ impl<'a> TestExchange<'a> {
 
 /// Whether a missing right can be why a broker of this `kind` has rejected the test message. NATS always says
 /// so. Other brokers may give a vague error instead.
-fn fault_of_rejection(how: MessageRejection, kind: ProtocolKind) -> TestFailureKind {
+fn fault_of_rejection(how: MessageRejection, kind: ProtocolKind) -> ProbeFailureKind {
     match how {
-        MessageRejection::Denied => TestFailureKind::Rejected,
-        MessageRejection::Unspecified if kind != ProtocolKind::Nats => TestFailureKind::Rejected,
+        MessageRejection::Denied => ProbeFailureKind::Rejected,
+        MessageRejection::Unspecified if kind != ProtocolKind::Nats => ProbeFailureKind::Rejected,
         MessageRejection::Unspecified
         | MessageRejection::Permanent
         | MessageRejection::TooLarge
-        | MessageRejection::QuotaExceeded => TestFailureKind::NotAccepted,
+        | MessageRejection::QuotaExceeded => ProbeFailureKind::NotAccepted,
     }
 }
 
 /// The same for the end of the connection. Some brokers, such as RabbitMQ, report a missing right that way.
-fn fault_of_close(cause: DisconnectCause, kind: ProtocolKind) -> TestFailureKind {
+fn fault_of_close(cause: DisconnectCause, kind: ProtocolKind) -> ProbeFailureKind {
     let may_be_denial = matches!(
         cause,
         DisconnectCause::Closed | DisconnectCause::MessageRejected | DisconnectCause::Dismissed
     );
     if may_be_denial && kind != ProtocolKind::Nats {
-        TestFailureKind::Rejected
+        ProbeFailureKind::Rejected
     } else {
-        TestFailureKind::NotAccepted
+        ProbeFailureKind::NotAccepted
     }
 }
 
@@ -418,22 +425,22 @@ mod tests {
     #[test]
     fn a_limit_of_the_central_broker_is_not_taken_for_a_missing_right() {
         for kind in [ProtocolKind::Mqtt, ProtocolKind::Stomp, ProtocolKind::Nats] {
-            assert_eq!(fault_of_rejection(MessageRejection::TooLarge, kind), TestFailureKind::NotAccepted);
+            assert_eq!(fault_of_rejection(MessageRejection::TooLarge, kind), ProbeFailureKind::NotAccepted);
             assert_eq!(
                 fault_of_rejection(MessageRejection::QuotaExceeded, kind),
-                TestFailureKind::NotAccepted
+                ProbeFailureKind::NotAccepted
             );
-            assert_eq!(fault_of_close(DisconnectCause::QuotaExceeded, kind), TestFailureKind::NotAccepted);
-            assert_eq!(fault_of_rejection(MessageRejection::Denied, kind), TestFailureKind::Rejected);
+            assert_eq!(fault_of_close(DisconnectCause::QuotaExceeded, kind), ProbeFailureKind::NotAccepted);
+            assert_eq!(fault_of_rejection(MessageRejection::Denied, kind), ProbeFailureKind::Rejected);
         }
     }
 
     #[test]
     fn a_vague_answer_may_be_a_missing_right_except_from_nats() {
         for (kind, fault) in [
-            (ProtocolKind::Mqtt, TestFailureKind::Rejected),
-            (ProtocolKind::Stomp, TestFailureKind::Rejected),
-            (ProtocolKind::Nats, TestFailureKind::NotAccepted),
+            (ProtocolKind::Mqtt, ProbeFailureKind::Rejected),
+            (ProtocolKind::Stomp, ProbeFailureKind::Rejected),
+            (ProtocolKind::Nats, ProbeFailureKind::NotAccepted),
         ] {
             assert_eq!(fault_of_rejection(MessageRejection::Unspecified, kind), fault);
             assert_eq!(fault_of_close(DisconnectCause::Closed, kind), fault);

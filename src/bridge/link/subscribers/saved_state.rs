@@ -20,7 +20,7 @@ pub(super) struct SavedSubscriberState {
     /// How long the current wait for a subscriber has run. `None`: there is no wait.
     pub waited_millis: Option<u64>,
     pub length: WaitLength,
-    /// Whether that wait hides `in` filters from its tries. Its text is `deferring`.
+    /// Whether that wait hides `in` filters from its probes. Its text is `deferring`.
     pub hides_filters: bool,
     /// The time since the last discard. `None`: there was none for `subscriber_wait`.
     pub since_discard_millis: Option<u64>,

@@ -1,4 +1,4 @@
-//! Deliveries that are sent out of turn, as [tries](crate::link::subscribers). All others keep their order.
+//! Deliveries that are sent out of turn, as [probes](crate::link::subscribers). All others keep their order.
 
 use tidegate_model::Priority;
 

@@ -3,7 +3,7 @@
 use super::upstream::Upstream;
 use super::*;
 use crate::config::Secret;
-use crate::io::diagnose::{BridgeTest, TestClientId, TestStep};
+use crate::io::diagnose::{BridgeProbe, ProbeClientId, ProbeStep};
 use crate::io::health_check::HealthChecker;
 use crate::io::meter::ByteMeter;
 use crate::targets::HealthCheckDepth;
@@ -37,9 +37,9 @@ fn assert_redacted(why: &str) {
 
 #[tokio::test]
 async fn a_test_of_the_bridge_does_not_repeat_a_password_that_the_central_broker_quotes() {
-    let test = BridgeTest::new(&rejected().await, 0, TestClientId::Test, None);
+    let test = BridgeProbe::new(&rejected().await, 0, ProbeClientId::Test, None);
     let failure = test.run(&mut |_| {}).await.unwrap_err();
-    assert_eq!(failure.step, TestStep::Login, "{}", failure.why);
+    assert_eq!(failure.step, ProbeStep::Login, "{}", failure.why);
     assert_redacted(&failure.why);
 }
 

@@ -255,7 +255,7 @@ impl ProtocolClient for MqttClient {
         self.update_filters(now);
     }
 
-    fn send_try(&mut self, message: &OutMessage, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
+    fn send_probe(&mut self, message: &OutMessage, now: Mono, out: &mut BytesMut) -> Result<(), EncodeError> {
         let start = out.len();
         self.publish_in_gap(message, out).inspect_err(|_| out.truncate(start))?;
         self.keep_alive.sent_at = now;

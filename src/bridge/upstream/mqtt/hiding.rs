@@ -21,7 +21,7 @@ pub(super) const HIDING_ID_MIN: u16 = 65_504;
 /// Fewer closes may be cuts of the uplink, which must not cost the backlog its wait.
 const GAP_CLOSES_MAX: u8 = 3;
 
-/// The requests around tries, over all connections.
+/// The requests around probes, over all connections.
 #[derive(Debug, Default)]
 pub(super) struct SubscriptionGaps {
     last_id: u16,

@@ -34,17 +34,17 @@ fn reading(topic: &str, bytes: usize) -> OutMessage {
     }
 }
 
-fn sent_try(session: &mut MqttClient, topic: &str) -> Vec<(u8, Vec<u8>)> {
+fn sent_probe(session: &mut MqttClient, topic: &str) -> Vec<(u8, Vec<u8>)> {
     let mut out = BytesMut::new();
-    session.send_try(&reading(topic, 1), Mono(0), &mut out).unwrap();
+    session.send_probe(&reading(topic, 1), Mono(0), &mut out).unwrap();
     packets(out)
 }
 
 #[test]
-fn each_matching_filter_is_ended_before_the_try_and_renewed_behind_it_without_retained_values() {
+fn each_matching_filter_is_ended_before_the_probe_and_renewed_behind_it_without_retained_values() {
     let mut session = subscribed(1_000);
     let [(0xa2, first), (0xa2, second), (0x32, _), (0x82, third), (0x82, fourth)] =
-        &sent_try(&mut session, "up/a")[..]
+        &sent_probe(&mut session, "up/a")[..]
     else {
         panic!("other packets")
     };
@@ -59,26 +59,26 @@ fn each_matching_filter_is_ended_before_the_try_and_renewed_behind_it_without_re
 }
 
 #[test]
-fn the_requests_around_many_tries_keep_to_their_own_packet_identifiers() {
+fn the_requests_around_many_probes_keep_to_their_own_packet_identifiers() {
     let mut session = subscribed(1_000);
     for _ in 0..50 {
-        for (_, body) in sent_try(&mut session, "up/b").iter().filter(|(kind, _)| *kind != 0x32) {
+        for (_, body) in sent_probe(&mut session, "up/b").iter().filter(|(kind, _)| *kind != 0x32) {
             assert!(u16::from_be_bytes([body[0], body[1]]) >= HIDING_ID_MIN);
         }
     }
 }
 
 #[test]
-fn a_try_that_cannot_be_sent_ends_no_subscription() {
+fn a_probe_that_cannot_be_sent_ends_no_subscription() {
     let mut out = BytesMut::from(&b"earlier"[..]);
-    assert!(subscribed(1_000).send_try(&reading("up/b", 2_000), Mono(0), &mut out).is_err());
+    assert!(subscribed(1_000).send_probe(&reading("up/b", 2_000), Mono(0), &mut out).is_err());
     assert_eq!(&out[..], b"earlier");
 }
 
 #[test]
-fn a_filter_that_is_rejected_behind_a_try_is_reported_and_retried() {
+fn a_filter_that_is_rejected_behind_a_probe_is_reported_and_retried() {
     let mut session = subscribed(1_000);
-    let (_, renewal) = sent_try(&mut session, "up/b").pop().unwrap();
+    let (_, renewal) = sent_probe(&mut session, "up/b").pop().unwrap();
     answer(&mut session, &renewal, &[0x87]);
 
     let mut outcomes = Vec::new();
@@ -95,7 +95,7 @@ fn only_three_closes_in_a_row_before_the_unsuback_leave_a_connection_without_gap
     let mut session = subscribed(1_000);
     let answers = [false, false, true, false, false, false, false, false];
     let gaps = answers.map(|is_answered| {
-        let (kind, body) = sent_try(&mut session, "up/b").remove(0);
+        let (kind, body) = sent_probe(&mut session, "up/b").remove(0);
         if is_answered {
             receive(&mut session, &[0xb0, 4, body[0], body[1], 0, 0], 0);
         }

@@ -1,16 +1,16 @@
-//! Which messages one connection sends while the bridge waits for a subscriber.
+//! Which messages one connection sends as *probes*, while the bridge waits for a subscriber.
 //!
 //! Until the first 0x10, messages go in their order, one at a time. From then on they go in *rounds*: the
 //! next message in order, and then those of a few other topics, in rotation. An alarm needs no round, and
 //! neither does a resent retained value, which would otherwise hide the readings behind it.
 //!
-//! A try is always the oldest message of its topic and priority, so a subscriber that appears at any moment
+//! A probe is always the oldest message of its topic and priority, so a subscriber that appears at any moment
 //! gets each topic in order. One that appears between two rounds gets everything in order. The exception:
 //! if the first message of a connection gets no ack for [`ACK_MILLIS_MAX`], it may never get one,
 //! and those behind it follow as usual.
 //!
-//! While the link [hides its filters](super::hiding), the bridge misses commands for as long as a try takes to
-//! cross. So a topic is then passed over if its try would be much larger than the smallest one.
+//! While the link [hides its filters](super::hiding), the bridge misses commands for as long as a probe takes to
+//! cross. So a topic is then passed over if its probe would be much larger than the smallest one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,14 +30,14 @@ const PAUSE_MILLIS_MAX: u64 = 30_000;
 const ACK_MILLIS_MAX: u64 = 10_000;
 /// The most topics that are queued to be tried at once. Further ones wait for a round.
 const IMMEDIATE_MAX: usize = 256;
-/// A try is small if it exceeds the smallest possible one by at most this. Such a difference hardly adds a TCP
+/// A probe is small if it exceeds the smallest possible one by at most this. Such a difference hardly adds a TCP
 /// segment, and a site's readings all get their turn.
 const SMALL_EXCESS_BYTES_MAX: u32 = 1 << 10;
 
 /// The messages of one priority on one topic.
 type PriorityTopic = (Priority, Box<str>);
 
-/// Which messages may be tries.
+/// Which messages may be probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TestMessageSizes {
     Any,
@@ -46,7 +46,7 @@ pub(super) enum TestMessageSizes {
 }
 
 impl TestMessageSizes {
-    /// Whether `entry` may be a try, where the smallest possible one is `smallest`.
+    /// Whether `entry` may be a probe, where the smallest possible one is `smallest`.
     fn allow(self, entry: &Entry, smallest: &Entry) -> bool {
         self == Self::Any
             || entry.priority() == Priority::High
@@ -58,7 +58,7 @@ impl TestMessageSizes {
 /// Chooses the few queued messages that are sent, in periodic rounds, to test whether the central broker has
 /// a subscriber again.
 #[derive(Debug)]
-pub(super) struct SubscriberTestSchedule {
+pub(super) struct ProbeSchedule {
     until: Mono,
     wait_millis: u64,
     /// When the next round of messages is sent to test for a subscriber. `None`: no PUBACK has reported a
@@ -66,7 +66,7 @@ pub(super) struct SubscriberTestSchedule {
     round_at: Option<Mono>,
     /// Whether the next round of testing for a subscriber omits the oldest message, which has just found
     /// none.
-    is_head_tried: bool,
+    is_head_probed: bool,
     /// The priorities and topics that the current round has yet to test for a subscriber.
     round: VecDeque<PriorityTopic>,
     /// The priorities and topics of new alarms and resent values.
@@ -75,7 +75,7 @@ pub(super) struct SubscriberTestSchedule {
     is_narrow_topic_routed: bool,
 }
 
-impl SubscriberTestSchedule {
+impl ProbeSchedule {
     /// The schedule of tests for a wait for a subscriber that lasts `wait_millis` in all, and ends at
     /// `until`.
     pub(super) fn new(until: Mono, wait_millis: u64) -> Self {
@@ -83,7 +83,7 @@ impl SubscriberTestSchedule {
             until,
             wait_millis,
             round_at: None,
-            is_head_tried: true,
+            is_head_probed: true,
             round: VecDeque::new(),
             immediate: VecDeque::new(),
             is_narrow_topic_routed: false,
@@ -117,7 +117,7 @@ impl SubscriberTestSchedule {
         self.round_at = self.round_at.map(|_| now);
     }
 
-    pub(super) fn try_at_once(&mut self, stream: PriorityTopic) {
+    pub(super) fn probe_at_once(&mut self, stream: PriorityTopic) {
         if self.immediate.len() < IMMEDIATE_MAX && !self.immediate.contains(&stream) {
             self.immediate.push_back(stream);
         }
@@ -143,7 +143,7 @@ impl SubscriberTestSchedule {
             }
             self.immediate.pop_front();
         }
-        // Keep only one test message in flight at a time, unless its PUBACK is overdue.
+        // Keep only one probe in flight at a time, unless its PUBACK is overdue.
         let overdue_at = progress_at.plus_millis(ACK_MILLIS_MAX);
         if window.in_flight() > 0 && now < overdue_at {
             return SendPermission::At(overdue_at.min(self.until));
@@ -177,11 +177,11 @@ impl SubscriberTestSchedule {
             Some(now.plus_millis((waited / PAUSE_DIVISOR).clamp(PAUSE_MILLIS_MIN, PAUSE_MILLIS_MAX)));
         let Some(head) = window.peek().map(stream_of) else { return };
         for entry in entries(window).filter(|entry| entry.is_resent_value()) {
-            self.try_at_once(stream_of(entry));
+            self.probe_at_once(stream_of(entry));
         }
 
         // Test other topics too, since a consumer may not subscribe to the oldest message's topic.
-        let mut others = possible_tries(window);
+        let mut others = possible_probes(window);
         let smallest = smallest(&others);
         let is_allowed = |entry: &Entry| smallest.is_none_or(|smallest| sizes.allow(entry, smallest));
         let is_head_allowed = others.remove(&(head.0, &*head.1)).is_none_or(is_allowed);
@@ -192,7 +192,7 @@ impl SubscriberTestSchedule {
         *rotation = start + count;
         let chosen = others.values().cycle().skip(start).take(count);
         self.round.extend(chosen.map(|entry| stream_of(entry)));
-        if !std::mem::take(&mut self.is_head_tried) && is_head_allowed {
+        if !std::mem::take(&mut self.is_head_probed) && is_head_allowed {
             self.round.push_front(head);
         }
     }
@@ -205,11 +205,11 @@ impl SubscriberTestSchedule {
     }
 }
 
-/// Selects the next message in order, or the smallest possible try if `sizes` rules that message out.
+/// Selects the next message in order, or the smallest possible probe if `sizes` rules that message out.
 fn select_first_try(window: &mut Window, sizes: TestMessageSizes) -> Option<&Entry> {
     if sizes == TestMessageSizes::Small
         && let Some(next) = window.selected()
-        && let Some(smallest) = smallest(&possible_tries(window))
+        && let Some(smallest) = smallest(&possible_probes(window))
         && !sizes.allow(next, smallest)
         && let (priority, topic) = stream_of(smallest)
         && let Some(tag) = window.oldest_on(priority, &topic)
@@ -220,7 +220,7 @@ fn select_first_try(window: &mut Window, sizes: TestMessageSizes) -> Option<&Ent
 }
 
 /// The oldest message of each priority and topic, without resent values, which show nothing.
-fn possible_tries(window: &Window) -> BTreeMap<(Priority, &str), &Entry> {
+fn possible_probes(window: &Window) -> BTreeMap<(Priority, &str), &Entry> {
     let mut oldest = BTreeMap::new();
     for entry in entries(window).filter(|entry| !entry.is_resent_value()) {
         oldest.entry((entry.priority(), entry.message().topic())).or_insert(entry);
@@ -229,8 +229,8 @@ fn possible_tries(window: &Window) -> BTreeMap<(Priority, &str), &Entry> {
 }
 
 /// Ignores a message that the central broker keeps rejecting, since it cannot be sent now.
-fn smallest<'w>(tries: &BTreeMap<(Priority, &str), &'w Entry>) -> Option<&'w Entry> {
-    let sendable = tries.values().copied().filter(|entry| !entry.state().is_suspended());
+fn smallest<'w>(probes: &BTreeMap<(Priority, &str), &'w Entry>) -> Option<&'w Entry> {
+    let sendable = probes.values().copied().filter(|entry| !entry.state().is_suspended());
     sendable.min_by_key(|entry| entry.message().size())
 }
 

@@ -1,6 +1,6 @@
 //! Tests whether a central broker accepts the login, and disconnects at once. Sans-IO.
 //!
-//! A driver calls [`TestLogin::open`] when a connection is open, and [`TestLogin::receive`] with what was
+//! A driver calls [`LoginProbe::open`] when a connection is open, and [`LoginProbe::receive`] with what was
 //! read, until it says something.
 
 use bytes::BytesMut;
@@ -13,7 +13,7 @@ use crate::upstream;
 
 /// A central broker's response to a test login.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TestLoginResult {
+pub enum LoginProbeResult {
     /// The login is accepted.
     Accepted,
     /// The login is rejected, but a retry with other options, such as an older MQTT version, may work.
@@ -25,13 +25,13 @@ pub enum TestLoginResult {
 /// Tests whether a central broker accepts the bridge's login, without the will. Reuse the value between
 /// tests, because it remembers which CONNECT options work.
 #[derive(Debug)]
-pub struct TestLogin {
+pub struct LoginProbe {
     session: Box<dyn ProtocolClient>,
     found_no_session: bool,
     is_rejected: bool,
 }
 
-impl TestLogin {
+impl LoginProbe {
     /// Prepares test logins at the first address of `config`.
     pub fn new(config: &LinkConfig) -> Self {
         // Log in without the will, but with the bridge's Receive Maximum, to which FlashMQ cuts the session's
@@ -78,7 +78,7 @@ impl TestLogin {
         input: &mut BytesMut,
         now: Mono,
         out: &mut BytesMut,
-    ) -> Option<TestLoginResult> {
+    ) -> Option<LoginProbeResult> {
         loop {
             let Some(outcome) = self.session.receive(input, now) else {
                 // Flush the client's output, since a NATS login is sent only in response to the server's INFO.
@@ -95,16 +95,16 @@ impl TestLogin {
                     let sent = self.session.send(&leave, now, out);
                     self.session.log_sent(&out[before..]);
                     return Some(match sent {
-                        Ok(()) => TestLoginResult::Accepted,
-                        Err(error) => TestLoginResult::Failed(error.to_string()),
+                        Ok(()) => LoginProbeResult::Accepted,
+                        Err(error) => LoginProbeResult::Failed(error.to_string()),
                     });
                 }
                 UpstreamOutcome::Over { cause: DisconnectCause::OtherLogin, .. } => {
-                    return Some(TestLoginResult::TryAgain);
+                    return Some(LoginProbeResult::TryAgain);
                 }
                 UpstreamOutcome::Over { cause, why } => {
                     self.is_rejected = cause == DisconnectCause::LoginRejected;
-                    return Some(TestLoginResult::Failed(why));
+                    return Some(LoginProbeResult::Failed(why));
                 }
                 _ => {}
             }
@@ -112,9 +112,9 @@ impl TestLogin {
     }
 
     /// The result of a test login whose connection ended before the broker responded.
-    pub fn lost(&mut self, why: String, now: Mono) -> TestLoginResult {
+    pub fn lost(&mut self, why: String, now: Mono) -> LoginProbeResult {
         self.session.lost(why.clone(), now);
-        self.receive(&mut BytesMut::new(), now, &mut BytesMut::new()).unwrap_or(TestLoginResult::Failed(why))
+        self.receive(&mut BytesMut::new(), now, &mut BytesMut::new()).unwrap_or(LoginProbeResult::Failed(why))
     }
 }
 
@@ -131,7 +131,7 @@ mod tests {
         let config =
             LinkConfig { addresses, client_id: "site".into(), inbound_window: 500, ..LinkConfig::default() };
         let mut connect = BytesMut::new();
-        TestLogin::new(&config).open(Credentials::default(), Mono(0), &mut connect).unwrap();
+        LoginProbe::new(&config).open(Credentials::default(), Mono(0), &mut connect).unwrap();
         assert!(connect.windows(3).any(|bytes| bytes == RECEIVE_MAXIMUM_500), "{connect:?}");
     }
 
@@ -139,14 +139,14 @@ mod tests {
     fn an_upstream_that_speaks_first_gets_its_answer() {
         let addresses = vec![Address { host: "h".into(), port: 1, tls: false }];
         let mut login_probe =
-            TestLogin::new(&LinkConfig { kind: ProtocolKind::Nats, addresses, ..LinkConfig::default() });
+            LoginProbe::new(&LinkConfig { kind: ProtocolKind::Nats, addresses, ..LinkConfig::default() });
         let mut out = BytesMut::new();
         login_probe.open(Credentials::default(), Mono(0), &mut out).unwrap();
         assert!(out.is_empty());
         let mut receive =
             |text: &str| login_probe.receive(&mut BytesMut::from(text.as_bytes()), Mono(0), &mut out);
         assert_eq!(receive("INFO {\"server_id\":\"S\",\"client_id\":7,\"headers\":true}\r\n"), None);
-        assert_eq!(receive("PONG\r\n"), Some(TestLoginResult::Accepted));
+        assert_eq!(receive("PONG\r\n"), Some(LoginProbeResult::Accepted));
         assert!(out.starts_with(b"CONNECT ") && out.ends_with(b"PING\r\n"), "{out:?}");
     }
 }
