@@ -97,12 +97,13 @@ impl Link {
         let is_retrying = rejections.is_isolating(window)
             || rejections.has_deferred(window)
             || blocks(rejections.pause_permission(now));
+        let is_unrouted = self.subscribers.blocks_until().is_some();
         let reasons = [
             (!self.connector.is_up(), "it is not connected"),
             (blocks(self.connector.send_permission()), "it is stopping"),
             (blocks(self.rate_limit.send_permission(now)), "rate_max or bytes_per_second_max is reached"),
             (self.inbound.wants_resend() || self.connector.wants_to_leave(), "it is about to reconnect"),
-            (self.subscribers.is_blocking(), "those tried so far had no subscriber at the central broker"),
+            (is_unrouted, "those tried so far had no subscriber at the central broker"),
             (budget_hold.is_some_and(|hold| hold.next_bytes > 0), BUDGET),
             (self.subscribers.is_waiting(), "it tests whether the central broker has a subscriber"),
             (follows_subscribe, "an earlier subscription must reach the central broker first"),

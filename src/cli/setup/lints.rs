@@ -8,7 +8,7 @@ use std::path::Path;
 use tidegate_admin::client;
 use tidegate_bridge::config::loops::loop_risk;
 use tidegate_bridge::config::rules::{local_filter, remote_filter};
-use tidegate_bridge::config::{LinkConfig, Secret};
+use tidegate_bridge::config::{LinkConfig, Rule, Secret};
 use tidegate_files::text;
 use tidegate_model::bridge::FLEET_PREFIX;
 use tidegate_model::status::Status;
@@ -185,7 +185,8 @@ fn overlapping_in_filters(link: &LinkConfig) -> Option<String> {
     let rules = link.inbound.iter().filter(|rule| rule.local_prefix != FLEET_PREFIX);
     let pairs = rules.clone().flat_map(|one| rules.clone().map(move |other| (one, other)));
     let unlike = pairs.filter(|(one, other)| one.qos != other.qos || one.on_demand || other.on_demand);
-    let mut filters = unlike.map(|(one, other)| (remote_filter(one), remote_filter(other)));
+    let both_subscribed = unlike.filter(|(one, other)| !replaces(one, other) && !replaces(other, one));
+    let mut filters = both_subscribed.map(|(one, other)| (remote_filter(one), remote_filter(other)));
     let (one, other) = filters.find(|(one, other)| one != other && topic::overlap(one, other))?;
     Some(format!(
         "bridge \"{}\": its in filters {one:?} and {other:?} overlap, with different qos or with on_demand, so a \
@@ -194,6 +195,12 @@ fn overlapping_in_filters(link: &LinkConfig) -> Option<String> {
          keeps the old filters otherwise",
         link.bridge()
     ))
+}
+
+/// Whether the bridge subscribes to the filter of `wider` instead of that of `rule`.
+fn replaces(wider: &Rule, rule: &Rule) -> bool {
+    let brings_all = !wider.on_demand && (wider.retain || !rule.retain);
+    brings_all && wider.qos > rule.qos && topic::covers(&remote_filter(wider), &remote_filter(rule))
 }
 
 /// A warning if `link` fills a named queue that it also forwards. No Local does not apply to a queue.

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use tidegate_model::message::MessageId;
 use tidegate_model::{DeliveryId, Message, Mono, Outflow, Priority, Wall};
 
-use super::TRY_BYTES;
+use super::PROBE_BYTES;
 use crate::config::pack::{QOS0_BYTES_MAX, QOS0_MESSAGES_MAX};
 use crate::link::age_limit::AgeLimit;
 use crate::link::outbox::LinkOutbox;
@@ -295,7 +295,7 @@ impl PackQueue {
     /// new, smaller packs.
     pub(super) fn time_out(&mut self) {
         // Limit packs to a quarter of the failed one. The next receipt, for a small test pack, doubles that to half.
-        if let Some(failed) = self.sent.front().filter(|pack| pack.bytes > 2 * TRY_BYTES) {
+        if let Some(failed) = self.sent.front().filter(|pack| pack.bytes > 2 * PROBE_BYTES) {
             self.bytes_max = Some(failed.bytes / 4);
         }
         self.has_timed_out = true;
@@ -315,7 +315,7 @@ impl PackQueue {
             // unpacker may store every piece but the final one, which is then resent again and again.
             most = most.min(whole.0.payload().len().saturating_sub(self.offset()));
         }
-        (most < usize::MAX).then_some(most.max(TRY_BYTES))
+        (most < usize::MAX).then_some(most.max(PROBE_BYTES))
     }
 
     /// Gives up all packs in flight, and makes a partly sent message start again at its first piece. Returns

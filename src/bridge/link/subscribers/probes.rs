@@ -9,8 +9,8 @@
 //! if the first message of a connection gets no ack for [`ACK_MILLIS_MAX`], it may never get one,
 //! and those behind it follow as usual.
 //!
-//! While the link [hides its filters](super::hiding), the bridge misses commands for as long as a probe takes to
-//! cross. So a topic is then passed over if its probe would be much larger than the smallest one.
+//! While the link [hides its filters](super::hiding), a message can be too large for a probe, and its topic is then
+//! passed over. If that is the next message in order, the rounds begin without a 0x10.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,6 +18,7 @@ use tidegate_model::{Mono, Priority};
 
 use crate::link::send_permission::SendPermission;
 use crate::link::window::{Entry, Window};
+use crate::requests::MessageTag;
 
 /// The most messages sent in one round of testing whether the central broker has a subscriber again.
 pub(super) const ROUND_MESSAGES_MAX: usize = 5;
@@ -30,30 +31,9 @@ const PAUSE_MILLIS_MAX: u64 = 30_000;
 const ACK_MILLIS_MAX: u64 = 10_000;
 /// The most topics that are queued to be tried at once. Further ones wait for a round.
 const IMMEDIATE_MAX: usize = 256;
-/// A probe is small if it exceeds the smallest possible one by at most this. Such a difference hardly adds a TCP
-/// segment, and a site's readings all get their turn.
-const SMALL_EXCESS_BYTES_MAX: u32 = 1 << 10;
 
 /// The messages of one priority on one topic.
 type PriorityTopic = (Priority, Box<str>);
-
-/// Which messages may be probes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TestMessageSizes {
-    Any,
-    /// The smallest messages. Alarms and packs cannot be passed over, so they count at any size.
-    Small,
-}
-
-impl TestMessageSizes {
-    /// Whether `entry` may be a probe, where the smallest possible one is `smallest`.
-    fn allow(self, entry: &Entry, smallest: &Entry) -> bool {
-        self == Self::Any
-            || entry.priority() == Priority::High
-            || entry.is_pack()
-            || entry.message().size().saturating_sub(smallest.message().size()) <= SMALL_EXCESS_BYTES_MAX
-    }
-}
 
 /// Chooses the few queued messages that are sent, in periodic rounds, to test whether the central broker has
 /// a subscriber again.
@@ -61,11 +41,11 @@ impl TestMessageSizes {
 pub(super) struct ProbeSchedule {
     until: Mono,
     wait_millis: u64,
-    /// When the next round of messages is sent to test for a subscriber. `None`: no PUBACK has reported a
-    /// lack of subscribers yet.
+    /// When the next round of messages is sent to test for a subscriber. `None`: messages still go in
+    /// their order.
     round_at: Option<Mono>,
     /// Whether the next round of testing for a subscriber omits the oldest message, which has just found
-    /// none.
+    /// none, or is too large.
     is_head_probed: bool,
     /// The priorities and topics that the current round has yet to test for a subscriber.
     round: VecDeque<PriorityTopic>,
@@ -94,7 +74,7 @@ impl ProbeSchedule {
         self.until
     }
 
-    /// Starts the periodic tests for a subscriber, at the first PUBACK 0x10 ("no matching subscribers").
+    /// Starts the rounds, unless they have begun.
     pub(super) fn begin(&mut self, now: Mono) {
         self.round_at.get_or_insert(now);
     }
@@ -129,16 +109,21 @@ impl ProbeSchedule {
     pub(super) fn select(
         &mut self,
         window: &mut Window,
-        sizes: TestMessageSizes,
+        is_too_large: &impl Fn(&Entry) -> bool,
         rotation: &mut usize,
         progress_at: Mono,
         now: Mono,
     ) -> SendPermission {
-        let Some(is_pack) = window.peek().map(|next| next.is_pack()) else { return SendPermission::OnEvent };
+        let Some(next) = window.peek() else { return SendPermission::OnEvent };
+        let is_pack = next.is_pack();
+        if is_too_large(next) {
+            self.begin(now);
+        }
+
         while self.has_begun()
             && let Some((priority, topic)) = self.immediate.front()
         {
-            if let Some(tag) = window.oldest_on(*priority, topic) {
+            if let Some(tag) = probe_on(window, *priority, topic, is_too_large) {
                 return SendPermission::now_if(window.peek_at(tag).is_some());
             }
             self.immediate.pop_front();
@@ -154,14 +139,14 @@ impl ProbeSchedule {
             if is_pack && window.packs_in_flight() > 0 {
                 return SendPermission::At(self.until);
             }
-            return SendPermission::now_if(select_first_try(window, sizes).is_some());
+            return SendPermission::Now;
         };
         if self.round.is_empty() && round_at <= now {
-            self.plan_round(window, sizes, rotation, now);
-            return self.select(window, sizes, rotation, progress_at, now);
+            self.plan_round(window, is_too_large, rotation, now);
+            return self.select(window, is_too_large, rotation, progress_at, now);
         }
         while let Some((priority, topic)) = self.round.front() {
-            if let Some(tag) = window.oldest_on(*priority, topic) {
+            if let Some(tag) = probe_on(window, *priority, topic, is_too_large) {
                 return SendPermission::now_if(window.peek_at(tag).is_some());
             }
             self.round.pop_front();
@@ -171,7 +156,13 @@ impl ProbeSchedule {
 
     /// Chooses the topics that this round tests for a subscriber, and schedules the next round. They are that
     /// of the next message, and a few others in turn from the index `rotation`.
-    fn plan_round(&mut self, window: &mut Window, sizes: TestMessageSizes, rotation: &mut usize, now: Mono) {
+    fn plan_round(
+        &mut self,
+        window: &mut Window,
+        is_too_large: &impl Fn(&Entry) -> bool,
+        rotation: &mut usize,
+        now: Mono,
+    ) {
         let waited = self.wait_millis.saturating_sub(self.until.millis_since(now));
         self.round_at =
             Some(now.plus_millis((waited / PAUSE_DIVISOR).clamp(PAUSE_MILLIS_MIN, PAUSE_MILLIS_MAX)));
@@ -182,17 +173,15 @@ impl ProbeSchedule {
 
         // Test other topics too, since a consumer may not subscribe to the oldest message's topic.
         let mut others = possible_probes(window);
-        let smallest = smallest(&others);
-        let is_allowed = |entry: &Entry| smallest.is_none_or(|smallest| sizes.allow(entry, smallest));
-        let is_head_allowed = others.remove(&(head.0, &*head.1)).is_none_or(is_allowed);
-        others.retain(|_, entry| is_allowed(entry));
+        others.remove(&(head.0, &*head.1));
+        others.retain(|_, entry| !is_too_large(entry));
 
         let count = others.len().min(ROUND_MESSAGES_MAX - 1);
         let start = rotation.checked_rem(others.len()).unwrap_or(0);
         *rotation = start + count;
         let chosen = others.values().cycle().skip(start).take(count);
         self.round.extend(chosen.map(|entry| stream_of(entry)));
-        if !std::mem::take(&mut self.is_head_probed) && is_head_allowed {
+        if !std::mem::take(&mut self.is_head_probed) {
             self.round.push_front(head);
         }
     }
@@ -205,18 +194,14 @@ impl ProbeSchedule {
     }
 }
 
-/// Selects the next message in order, or the smallest possible probe if `sizes` rules that message out.
-fn select_first_try(window: &mut Window, sizes: TestMessageSizes) -> Option<&Entry> {
-    if sizes == TestMessageSizes::Small
-        && let Some(next) = window.selected()
-        && let Some(smallest) = smallest(&possible_probes(window))
-        && !sizes.allow(next, smallest)
-        && let (priority, topic) = stream_of(smallest)
-        && let Some(tag) = window.oldest_on(priority, &topic)
-    {
-        return window.peek_at(tag);
-    }
-    window.peek()
+/// The oldest message of this priority and topic, if it may be sent as a probe now.
+fn probe_on(
+    window: &mut Window,
+    priority: Priority,
+    topic: &str,
+    is_too_large: &impl Fn(&Entry) -> bool,
+) -> Option<MessageTag> {
+    window.oldest_on(priority, topic).filter(|tag| !window.get(*tag).is_some_and(is_too_large))
 }
 
 /// The oldest message of each priority and topic, without resent values, which show nothing.
@@ -226,12 +211,6 @@ fn possible_probes(window: &Window) -> BTreeMap<(Priority, &str), &Entry> {
         oldest.entry((entry.priority(), entry.message().topic())).or_insert(entry);
     }
     oldest
-}
-
-/// Ignores a message that the central broker keeps rejecting, since it cannot be sent now.
-fn smallest<'w>(probes: &BTreeMap<(Priority, &str), &'w Entry>) -> Option<&'w Entry> {
-    let sendable = probes.values().copied().filter(|entry| !entry.state().is_suspended());
-    sendable.min_by_key(|entry| entry.message().size())
 }
 
 fn entries(window: &Window) -> impl Iterator<Item = &Entry> {

@@ -77,8 +77,11 @@ impl FilterDemand {
     /// Begins with the `in` rules and no local subscribers. `before` lists the filters that the bridge had
     /// subscribed to before its restart.
     pub(crate) fn new(inbound: &[Rule], before: &[String]) -> Self {
-        let (on_demand, fixed): (Vec<&Rule>, Vec<&Rule>) = inbound.iter().partition(|rule| rule.on_demand);
-        let fixed: Vec<_> = fixed.into_iter().map(|rule| (whole(rule), rule.qos)).collect();
+        let (on_demand, others): (Vec<&Rule>, Vec<&Rule>) = inbound.iter().partition(|rule| rule.on_demand);
+        let mut fixed = Vec::new();
+        for rule in others {
+            add_filter(&mut fixed, whole(rule), rule.qos);
+        }
         let filters_max = (SUBSCRIPTIONS_MAX - SPARE).saturating_sub(fixed.len()) / on_demand.len().max(1);
         let rules = on_demand.into_iter().map(|rule| OnDemand::new(rule, filters_max.max(1)));
         Self { fixed, rules: rules.collect(), before: before.to_vec(), due: None }
@@ -100,10 +103,9 @@ impl FilterDemand {
         &self.fixed
     }
 
-    /// The configured filter of each `on_demand` rule, with the remote prefix. It may still be subscribed
-    /// from a time when the rule had no `on_demand`.
+    /// The configured filter of each rule, with the remote prefix.
     pub(crate) fn rule_filters(&self) -> impl Iterator<Item = &str> {
-        self.rules.iter().map(|rule| &*rule.whole)
+        self.rules.iter().map(|rule| &*rule.whole).chain(self.fixed.iter().map(|(name, _)| &**name))
     }
 
     /// Sets the filters that local sessions want: one entry for each `on_demand` rule.
@@ -131,10 +133,7 @@ impl FilterDemand {
         for rule in &mut self.rules {
             rule.expire(now);
             for name in rule.filters() {
-                match all.iter_mut().find(|(known, _)| *known == name) {
-                    Some((_, qos)) => *qos = rule.rule.qos.max(*qos),
-                    None => all.push((name, rule.rule.qos)),
-                }
+                add_filter(&mut all, name, rule.rule.qos);
             }
         }
         self.due = self.rules.iter().flat_map(|rule| rule.recent.values()).flatten().min().copied();
@@ -144,6 +143,14 @@ impl FilterDemand {
     /// When the next filter without a local subscriber is to be unsubscribed.
     pub(crate) fn next_deadline(&self) -> Option<Mono> {
         self.due
+    }
+}
+
+/// Adds a filter to `all`. One that is there already keeps the higher QoS.
+fn add_filter(all: &mut Vec<(String, Qos)>, name: String, qos: Qos) {
+    match all.iter_mut().find(|(known, _)| *known == name) {
+        Some((_, known_qos)) => *known_qos = qos.max(*known_qos),
+        None => all.push((name, qos)),
     }
 }
 

@@ -59,6 +59,34 @@ fn each_matching_filter_is_ended_before_the_probe_and_renewed_behind_it_without_
 }
 
 #[test]
+fn a_filter_whose_unsuback_comes_behind_its_suback_is_subscribed_again() {
+    // The acks by the places of their requests, and the places of the requests that are sent again.
+    for (acks, repeated) in
+        [([0, 1, 3, 4], &[][..]), ([0, 3, 1, 4], &[]), ([0, 4, 1, 3], &[4]), ([3, 4, 0, 1], &[3, 4])]
+    {
+        let mut session = subscribed(1_000);
+        // Enough probes for the packet identifiers to wrap around.
+        for _ in 0..20 {
+            let sent = sent_probe(&mut session, "up/a");
+            for (kind, body) in acks.map(|place| &sent[place]) {
+                let ack = if *kind == 0xa2 { 0xb0 } else { 0x90 };
+                assert_eq!(receive(&mut session, &[ack, 4, body[0], body[1], 0, 0], 0), []);
+            }
+            let again = written(&mut session);
+            assert_eq!(
+                again,
+                Vec::from_iter(repeated.iter().map(|place: &usize| sent[*place].clone())),
+                "{acks:?}"
+            );
+            for (_, body) in again {
+                answer(&mut session, &body, &[1]);
+            }
+            assert_eq!(written(&mut session), []);
+        }
+    }
+}
+
+#[test]
 fn the_requests_around_many_probes_keep_to_their_own_packet_identifiers() {
     let mut session = subscribed(1_000);
     for _ in 0..50 {
