@@ -301,6 +301,8 @@ impl<'a> AccessConverter<'a, '_> {
             return;
         };
         let converted = passwords::convert(&name, &text, self.report);
+        let users = converted.lines.iter().filter_map(|(line, _)| line.split_once(':'));
+        self.draft.users = users.map(|(user, _)| user.to_owned()).collect();
         // Raise `access.hash_memory_max` if verifying an Argon2 hash needs more memory than its default.
         if converted.memory > HASH_MEMORY_BYTES_DEFAULT {
             let memory = Size(converted.memory.next_multiple_of(1 << 20)).to_string();

@@ -76,6 +76,12 @@ fn replace(
     let Some(given) = plugin.option(option) else {
         return report.lost(plugin.head.id, format!("add plugin_opt_{option} behind it"));
     };
+    for earlier in plugin.lines_of(option).filter(|line| line.value != given.value) {
+        let last = report.place(given.id);
+        let what = format!("no effect: as in Mosquitto, {last} replaces it for all listeners of its plugin");
+        report.warns(earlier.id, format!("{what}; merge the files, or give each a plugin_load of its own"));
+    }
+
     let replacement = OptionLine { name: option, ..given.clone() };
     report.void(given.id, format!("it counts as {option}"));
     report.void(plugin.head.id, format!("it counts as {option}"));

@@ -93,10 +93,14 @@ impl PluginConfig {
         file.trim_end_matches(".so")
     }
 
-    /// The last line that gives the plugin's option `name`, ignoring case.
+    /// The lines that give the plugin's option `name`, ignoring case.
+    pub fn lines_of(&self, name: &str) -> impl Iterator<Item = &OptionLine> {
+        self.options.iter().filter(move |(given, _)| given.eq_ignore_ascii_case(name)).map(|(_, line)| line)
+    }
+
+    /// The last of those lines, which is the one that counts.
     pub fn option(&self, name: &str) -> Option<&OptionLine> {
-        let found = self.options.iter().rfind(|(given, _)| given.eq_ignore_ascii_case(name));
-        found.map(|(_, line)| line)
+        self.lines_of(name).last()
     }
 }
 

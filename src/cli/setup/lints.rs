@@ -1,4 +1,4 @@
-//! Warnings of `tidegate check` and of a reload about bridges, packs, secrets and certificate files. Each of
+//! Warnings of `tidegate check` and of a reload about bridges, packs, secrets, users and certificate files. Each of
 //! these settings is right in some installations, so a start does not log them.
 
 mod certificate_files;
@@ -15,9 +15,13 @@ use tidegate_model::status::Status;
 use tidegate_model::{pack, topic};
 use tidegate_settings::{ACCESS_FILE_BYTES_MAX, Settings};
 
+/// The most users whom the ACL skips that are named. Further ones are only counted.
+const SKIPPED_USERS_MAX: usize = 20;
+
 pub(super) fn warnings(settings: &Settings) -> Vec<String> {
     let links = &settings.bridges;
     let mut warnings = certificate_files::warnings(settings);
+    warnings.extend(skipped_users(settings));
     for filter in &settings.limits.unpack {
         warnings.extend(unforwarded_packs(filter, links));
     }
@@ -40,6 +44,20 @@ pub(super) fn warnings(settings: &Settings) -> Vec<String> {
         if !warnings.contains(&warning) {
             warnings.push(warning);
         }
+    }
+    warnings
+}
+
+/// A warning for each user of the password files whom an ACL rule with `%u` skips.
+fn skipped_users(settings: &Settings) -> Vec<String> {
+    let Ok(access) = settings.read_access() else { return Vec::new() };
+    let (Some(users), Some(rules)) = (access.policy.users, access.rules.rules) else { return Vec::new() };
+
+    let mut skipped = users.names().into_iter().filter_map(|user| rules.skips(user));
+    let named = skipped.by_ref().take(SKIPPED_USERS_MAX);
+    let mut warnings: Vec<_> = named.map(|(at, what)| format!("{}: {what}", rules.place(at))).collect();
+    if let more @ 1.. = skipped.count() {
+        warnings.push(format!("rules with %u skip further users: {more}"));
     }
     warnings
 }

@@ -160,6 +160,23 @@ fn check_warns_of_in_filters_whose_copies_the_bridge_cannot_tell_apart() {
 }
 
 #[test]
+fn check_names_the_users_whom_a_rule_with_their_name_skips() {
+    let folder = folder_on_disk();
+    let (users, acl) = (folder.path().join("users"), folder.path().join("acl"));
+    let hash = "$7$101$AeqTvLxu0XvZ6CYy$nEQoRCXQaWLx+aYouLLoHdxpTWxsgpRG+4syE94y5OYzHee8c4p6ARvWtEqxrFe1rrS9wY2I4Gcw7HewuYmgQQ==";
+    let names = (10..35).map(|number| format!("hall/{number}")).chain(["yard".to_owned()]);
+    fs::write(&users, names.map(|name| format!("{name}:{hash}\n")).collect::<Vec<_>>().concat()).unwrap();
+    fs::write(&acl, "allow all %u/# user *\nallow all hall/10/# user hall/10\n").unwrap();
+
+    let warnings = warnings(&format!("[access]\npassword_file = {users:?}\nacl_file = {acl:?}"));
+    for (user, is_named) in [("hall/10", false), ("hall/11", true), ("hall/30", true), ("yard", false)] {
+        let warning = format!("acl:1: the rule skips the user \"{user}\"");
+        assert_eq!(warnings.contains(&warning), is_named, "{user}: {warnings}");
+    }
+    assert!(warnings.contains("skip further users: 4"), "{warnings}");
+}
+
+#[test]
 fn check_warns_of_a_bridge_that_fills_a_queue_which_it_forwards() {
     let bridge = "[[bridge]]\nname = 'b'\nurl = 'mqtt://127.0.0.1:3'\nclient_id = 'b'";
     let out = "out = [{ filter = 'orders', local_prefix = '$queue/' }]";

@@ -183,3 +183,38 @@ fn allow_anonymous_true_is_the_consent_for_clients_of_a_proxy() {
         assert!(listener.anonymous && !listener.is_anonymous_local, "{option}");
     }
 }
+
+#[test]
+fn a_plugins_file_that_a_later_one_replaces_is_warned_of() {
+    for (plugin, file, warns) in [("acl", "other", true), ("password", "other", true), ("acl", "same", false)]
+    {
+        let text = format!(
+            "global_plugin mosquitto_{plugin}_file.so\nlistener 1\nplugin_opt_{plugin}_file same\n\
+             listener 2\nplugin_opt_{plugin}_file {file}\n"
+        );
+        let files = Memory::new(&text).file("same", "").file("other", "");
+        let report = files.import(ImportTarget::Folder).unwrap().report;
+        for text in [report.to_string(), report.warnings().join("\n")] {
+            let warning = text.lines().find(|line| line.contains("mosquitto.conf:5 replaces it"));
+            assert_eq!(
+                warning.map(|line| line.contains("mosquitto.conf:3: ")),
+                warns.then_some(true),
+                "{text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn each_user_whom_a_pattern_skips_is_named() {
+    let (_, hash) = include_str!("samples/passwd").lines().next().unwrap().split_once(':').unwrap();
+    let files = Memory::new("listener 1\npassword_file passwd\nacl_file acl\n")
+        .file("passwd", &format!("hall/1:{hash}\nyard:{hash}\nhall/2:{hash}\n"))
+        .file("acl", "user yard\ntopic read #\n\npattern write %u/#\n");
+    let import = files.import(ImportTarget::Folder).unwrap();
+    let report = import.report.to_string();
+    for user in ["hall/1", "hall/2"] {
+        assert!(report.contains(&format!("acl:4: pattern: the rule skips the user \"{user}\"")), "{report}");
+    }
+    assert!(!report.contains("yard"), "{report}");
+}

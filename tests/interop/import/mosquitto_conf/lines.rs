@@ -247,8 +247,8 @@ fn the_data_of_the_sqlite_plugin_stops_a_new_store_and_is_a_warning_beside_one_i
 }
 
 #[test]
-fn with_max_topic_alias_broker_0_only_clients_set_aliases() {
-    let site = Site::new(&format!("{OPEN}listener {} 127.0.0.1\nmax_topic_alias_broker 0\n", free_port()));
+fn only_clients_set_aliases_unless_the_file_asks_for_them() {
+    let site = Site::new(OPEN);
     let _gateway = site.run();
     let mut device = Login::fresh(Version::V5, "device").aliases(5).open(site.address).unwrap();
     device.subscribe("#", 1).unwrap();
