@@ -30,6 +30,7 @@ const SECTIONS: [&str; 23] = [
     "bridge_queue",
     "unpack",
     "expect",
+    "delivery_report",
     "fleet",
     "admin",
     "clock",

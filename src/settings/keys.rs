@@ -6,8 +6,9 @@ use serde::forward_to_deserialize_any;
 
 use crate::raw::{
     RawAccess, RawAdmin, RawBacklog, RawBridge, RawBridgeQueue, RawBudget, RawClock, RawConfig,
-    RawDurability, RawExpect, RawFleet, RawIn, RawJwt, RawLimits, RawListener, RawLog, RawMqtt, RawOut,
-    RawPack, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUnpack, RawUpstream,
+    RawDeliveryReport, RawDurability, RawExpect, RawFleet, RawIn, RawJwt, RawLimits, RawListener, RawLog,
+    RawMqtt, RawOut, RawPack, RawQueue, RawQueueDef, RawQueueRule, RawStore, RawTopicRule, RawUnpack,
+    RawUpstream,
 };
 
 /// A table, or a list of tables.
@@ -51,6 +52,7 @@ pub fn section(path: &str) -> Option<SectionKeys> {
         "bridge_queue" => SectionKeys::List(fields_of::<RawBridgeQueue>()),
         "unpack" => SectionKeys::List(fields_of::<RawUnpack>()),
         "expect" => SectionKeys::List(fields_of::<RawExpect>()),
+        "delivery_report" => SectionKeys::List(fields_of::<RawDeliveryReport>()),
         "fleet" => SectionKeys::Table(fields_of::<RawFleet>()),
         "access" => SectionKeys::Table(fields_of::<RawAccess>()),
         "jwt" => SectionKeys::Table(fields_of::<RawJwt>()),

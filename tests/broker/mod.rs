@@ -7,6 +7,7 @@ mod backlogs;
 mod backpressure;
 mod bridge_login;
 mod bridges;
+mod delivery_reports;
 mod disk;
 mod expiry;
 mod fleet;

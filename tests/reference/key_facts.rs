@@ -43,6 +43,9 @@ url = "mqtt://localhost:2"
 filter = "c/#"
 [[unpack]]
 filter = "+/pack"
+[[delivery_report]]
+filter = "a/commands"
+topic = "reports"
 [[expect]]
 user = "a"
 within = "1m"

@@ -20,11 +20,11 @@ impl Broker {
         self.dispatcher.journal.set_store_queue_full(bytes > self.dispatcher.limits.store_queue_bytes_max);
     }
 
-    /// Whether the open batch, the store's queue or the waiting acks have reached their limit. The caller
-    /// must then pass no command until a submission or a commit has changed that.
+    /// Whether the open batch, the store's queue, the waiting acks or the delivery reports have reached their
+    /// limit. The caller must then pass no command until a submission or a commit has changed that.
     #[inline]
     pub fn is_saturated(&self) -> bool {
-        self.dispatcher.is_saturated()
+        self.dispatcher.is_saturated() || self.dispatcher.reports.is_behind()
     }
 
     /// Whether the effects must be [taken](Self::take_effects) before the next command. Otherwise one turn

@@ -92,12 +92,16 @@ impl Queue {
     /// Counts a matched message that is dropped before it joins, because the queue or the disk is full.
     #[inline(never)]
     pub(crate) fn drop_new(&mut self, message: &Message) {
-        let cause = match (self.verdict(message.size()), message.qos()) {
+        self.drop_new_for(self.drop_cause(message), message);
+    }
+
+    /// Why the queue does not take a new message: it is at its limit, or else the disk is full.
+    pub(crate) fn drop_cause(&self, message: &Message) -> DropCause {
+        match (self.verdict(message.size()), message.qos()) {
             (OverflowOutcome::Accept, Qos::AtMostOnce) => DropCause::Qos0DiskFull,
             (OverflowOutcome::Accept, _) => DropCause::DiskFull,
             _ => DropCause::QueueFull,
-        };
-        self.drop_new_for(cause, message);
+        }
     }
 
     /// As [`drop_new`](Self::drop_new), for a `cause` that the caller knows.

@@ -413,3 +413,16 @@ fn a_message_above_a_queues_bytes_max_joins_once_the_queue_is_within_its_limits(
     assert_eq!(rig.send_pack(gateway, &second), [ACCEPTED]);
     assert_eq!(rig.drain(app).len(), 1);
 }
+
+#[test]
+fn a_pack_cannot_publish_a_delivery_report() {
+    let rule = tidegate_model::delivery_report::DeliveryReportRule {
+        filter: "a".into(),
+        topic: "sites/17/reports".into(),
+    };
+    let (mut rig, gateway, app) = Rig::datacenter(BrokerConfig { delivery_reports: vec![rule], ..limits() });
+    let items = [item(1, "sites/17/reports/delivered", b"made up"), item(2, "sites/17/a", b"reading")];
+    rig.send(gateway, rig.pack_command(TOPIC, &pack_of(&head("q"), &items)));
+    assert_eq!(rig.drain(app), ["reading"]);
+    assert!(rig.failing()[0].reason.contains("reserved for delivery reports"), "{:?}", rig.failing());
+}

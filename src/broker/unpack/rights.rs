@@ -70,6 +70,9 @@ impl Unpacker {
         if limits.is_receipt_topic(topic) {
             return Err("the topic is reserved for receipts".into());
         }
+        if limits.is_report_topic(topic) {
+            return Err("the topic is reserved for delivery reports".into());
+        }
         if !pack::may_contain(pack_topic, topic) {
             return Err(match pack::parent(pack_topic) {
                 Some(_) if topic == pack_topic => "the topic is that of the pack itself".into(),

@@ -11,6 +11,7 @@ use tidegate_bridge::config::rules::{local_filter, remote_filter};
 use tidegate_bridge::config::{LinkConfig, Rule, Secret};
 use tidegate_files::text;
 use tidegate_model::bridge::FLEET_PREFIX;
+use tidegate_model::delivery_report::{DeliveryReportRule, TOPIC_LEVELS};
 use tidegate_model::status::Status;
 use tidegate_model::{pack, topic};
 use tidegate_settings::{ACCESS_FILE_BYTES_MAX, Settings};
@@ -25,6 +26,8 @@ pub(super) fn warnings(settings: &Settings) -> Vec<String> {
     for filter in &settings.limits.unpack {
         warnings.extend(unforwarded_packs(filter, links));
     }
+    warnings
+        .extend(settings.limits.delivery_reports.iter().filter_map(|rule| unforwarded_reports(rule, links)));
     // Warn once for each bridge: its links have the same rules, and so the same warnings.
     for bridge in links.chunk_by(|one, other| one.bridge() == other.bridge()) {
         let mut unconfirmed = bridge.iter().filter(|link| lacks_receipts(link));
@@ -130,6 +133,21 @@ fn unforwarded_packs(filter: &str, links: &[LinkConfig]) -> Option<String> {
     Some(format!(
         "[[unpack]] \"{filter}\": no out rule covers {messages}, so some or all unpacked messages reach only \
          clients that subscribe here; to forward them, add a [[bridge.out]] with filter = \"{messages}\""
+    ))
+}
+
+/// A warning if no bridge forwards one of the rule's topics, so that the central broker never gets those reports.
+fn unforwarded_reports(rule: &DeliveryReportRule, links: &[LinkConfig]) -> Option<String> {
+    let forwards = |link: &LinkConfig, name: &str| {
+        link.exclusion_of(name).is_none()
+            && link.out.iter().any(|out| topic::matches(&local_filter(out), name))
+    };
+    let mut topics = TOPIC_LEVELS.iter().map(|level| format!("{}/{level}", rule.topic));
+    let missing = topics.find(|name| !links.iter().any(|link| forwards(link, name)))?;
+    Some(format!(
+        "[[delivery_report]] \"{}\": no out rule forwards {missing}, so those reports reach only clients that \
+         subscribe here; to forward them, add a [[bridge.out]] with filter = \"{}/#\", and do not exclude them",
+        rule.filter, rule.topic
     ))
 }
 

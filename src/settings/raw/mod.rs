@@ -30,7 +30,8 @@ pub use key_levels::RawKeyLevels;
 pub use limits::{RawDurability, RawLimits, RawMqtt, RawStore};
 pub use listener::RawListener;
 pub use queue::{
-    RawBacklog, RawDurabilityMode, RawQueue, RawQueueDef, RawQueueRule, RawTopicRule, RawUnpack,
+    RawBacklog, RawDeliveryReport, RawDurabilityMode, RawQueue, RawQueueDef, RawQueueRule, RawTopicRule,
+    RawUnpack,
 };
 
 /// A whole configuration.
@@ -59,6 +60,8 @@ pub struct RawConfig {
     pub unpack: Vec<RawUnpack>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expect: Vec<RawExpect>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub delivery_report: Vec<RawDeliveryReport>,
     pub fleet: RawFleet,
     pub access: RawAccess,
     pub jwt: RawJwt,

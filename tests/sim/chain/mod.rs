@@ -3,7 +3,7 @@
 //!
 //! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`,
 //! `unpacker`, `exclude`, `no_room`, `flow`, `links`). Then all is healthy, and `checks` compares what has arrived with
-//! what was promised (`model`, `ends`, `values`, `waits`, `ages`) and with what was counted (`ledgers`).
+//! what was promised (`model`, `ends`, `values`, `waits`, `ages`, `reports`) and with what was counted (`ledgers`).
 
 mod ages;
 mod budget;
@@ -19,6 +19,7 @@ mod model;
 mod no_room;
 mod pack_off;
 mod planted;
+mod reports;
 mod setpoints;
 mod setup;
 mod unpacker;
@@ -49,6 +50,7 @@ impl World {
         let mut setpoints = Random(seed ^ (23 << 32));
         let mut without_room = Random(seed ^ (37 << 32));
         let mut links = Random(seed ^ (62 << 32));
+        let mut valves = Random(seed ^ (105 << 32));
         let raises = self.draw_raises(&mut Random(seed ^ (41 << 32)));
         self.warm_up()?;
         // A run with a few frequent kinds of fault finds more than one with all kinds, each rare.
@@ -67,6 +69,7 @@ impl World {
             }
             self.change_setpoints(&mut setpoints);
             self.add_commands_without_room(&mut without_room);
+            self.command_valves(&mut valves);
             // Faults meet messages in flight.
             let longest = *self.random.pick(&[20_000, 200_000, SECOND]);
             let delay = self.random.below(longest);
@@ -101,6 +104,7 @@ impl World {
         self.check_raised_limits(&raises)?;
         self.send_many_commands()?;
         self.check_losses()?;
+        self.check_reports()?;
         self.end_excludes()?;
         self.check_unpacker()?;
         operator.excuse_lost_values(self);

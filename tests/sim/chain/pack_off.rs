@@ -22,6 +22,7 @@ pub fn world(behaviour: Behaviour) -> World {
         age_max: None,
         retained_max: None,
         has_inbox_bytes_max: false,
+        has_reports: false,
         host: "gateway-0",
         shape: LTE,
         clock: Clock::Battery,

@@ -2,6 +2,7 @@
 
 use super::links::Links;
 use super::no_room::{DISPLAY_BYTES, INBOX_BYTES};
+use super::reports;
 use crate::kit::Random;
 use crate::kit::SECOND;
 use crate::kit::gateway::Clock;
@@ -54,6 +55,8 @@ pub struct SiteSetup {
     pub retained_max: Option<u64>,
     /// The queue of the device that gets commands has a `bytes_max`, which some commands exceed.
     pub has_inbox_bytes_max: bool,
+    /// It has delivery reports, and a device that sleeps.
+    pub has_reports: bool,
     /// Set if it changes between a Wi-Fi and a SIM.
     pub links: Option<Links>,
 }
@@ -239,6 +242,7 @@ impl Setup {
             lines.push(format!("[[bridge.in]]\nfilter = \"setpoints/{index}/#\""));
         }
         lines.extend(self.out_rules(index, bridge));
+        lines.extend(site.has_reports.then(|| reports::CONFIG.to_owned()));
         lines.join("\n")
     }
 
@@ -319,6 +323,7 @@ impl Setup {
             ("retained_messages_max", site.retained_max.is_some()),
             ("bytes_max for commands", site.has_inbox_bytes_max),
             ("bytes_max at the unpacker", self.has_display),
+            ("delivery reports", site.has_reports),
             ("budget", site.budget.is_some()),
             ("two links", site.links.is_some()),
             ("failover", bridge.brokers == Brokers::Failover),
@@ -352,6 +357,7 @@ impl SiteSetup {
             age_max: None,
             retained_max: None,
             has_inbox_bytes_max: false,
+            has_reports: false,
             links: None,
         }
     }

@@ -9,6 +9,7 @@ use super::flow::Flow;
 use super::ledgers::Ledgers;
 use super::model::{Excuses, Kind, Loss, Model};
 use super::no_room::{self, NoRoom};
+use super::reports::Reports;
 use super::setpoints::ReplayPause;
 use super::setup::{Bridge, Setup, Unpacker};
 use super::waits::Wait;
@@ -38,6 +39,12 @@ pub enum Role {
     Actuator(usize),
     /// Gets them too, and has room for those that exceed the actuator's queue.
     Recorder(usize),
+    /// Sends commands to the valve of its site.
+    Controller(usize),
+    /// Sleeps, and gets the controller's commands.
+    Valve(usize),
+    /// Gets the delivery reports of its site.
+    Clerk(usize),
     /// Publishes commands in the datacenter.
     Commander,
     /// Publishes retained setpoints in the datacenter.
@@ -102,6 +109,7 @@ pub struct World {
     pub sites: Vec<Site>,
     pub model: Model,
     pub ledgers: Ledgers,
+    pub reports: Reports,
     pub first_sends: FirstSends,
     pub flow: Option<Flow>,
     pub tally: Tally,
@@ -138,6 +146,7 @@ impl World {
             setup.draw_lack_of_room(&mut Random(seed ^ (31 << 32)));
         }
         setup.draw_links(seed);
+        setup.draw_reports(seed);
         let has_clean_consumer = !SEEDS_BEFORE_BUDGETS.contains(&seed) && Random(seed ^ (77 << 32)).one_in(2);
         let flow = Flow::draw(seed, &setup);
         Self { has_clean_consumer, flow, ..Self::with(setup, random, later) }
@@ -155,6 +164,7 @@ impl World {
             sites: Vec::new(),
             model: Model::default(),
             ledgers: Ledgers::default(),
+            reports: Reports::default(),
             first_sends: FirstSends::default(),
             flow: None,
             tally: Tally::default(),
@@ -217,6 +227,9 @@ impl World {
         self.clients.insert(Role::Actuator(index), of_commands("actuator"));
         if site.has_inbox_bytes_max {
             self.clients.insert(Role::Recorder(index), of_commands("recorder"));
+        }
+        if site.has_reports {
+            self.add_report_clients(index);
         }
         self.sites.push(Site {
             bridge,
@@ -361,8 +374,9 @@ impl World {
         if let Seen::Message(publish) = &seen {
             trace(now, "client", format_args!("{role:?} gets {}", describe(&self.model, publish)));
         }
+        self.follow_reports(role, &seen)?;
         match (role, seen) {
-            (Role::Planner, _) => {}
+            (Role::Planner | Role::Controller(_) | Role::Valve(_) | Role::Clerk(_), _) => {}
             (_, Seen::Sent(number)) => self.on_sent(number as usize),
             (_, Seen::Answered(number, reason)) => self.on_answer(role, number as usize, reason),
             (Role::Device(site), Seen::Disconnected) => self.sites[site].unconfirmed.clear(),

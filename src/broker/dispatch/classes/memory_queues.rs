@@ -124,7 +124,11 @@ impl Dispatcher {
             // ones on its topic now join another queue of the bridge.
             if !self.sessions[session].may_receive(&front.message) {
                 self.stats.dropped_denied += 1;
-                self.queues[queue].discard(&mut self.budget, DiscardCause::Denied, |_| true);
+                if let Some(entry) =
+                    self.queues[queue].discard(&mut self.budget, DiscardCause::Denied, |_| true)
+                {
+                    self.reports.on_left((queue, entry.seq), DiscardCause::Denied.into(), &mut self.journal);
+                }
                 continue;
             }
             self.hand_out_in_memory(session, queue);

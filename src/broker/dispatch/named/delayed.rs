@@ -150,6 +150,7 @@ impl Dispatcher {
         let queue = &mut self.queues[key];
         queue.discard_handed_out(&redelivery_copy.message, cause, &mut self.budget);
         queue.settle_stored_in(&mut self.journal, seq, redelivery_copy.message.size());
+        self.reports.on_left((key, seq), cause.into(), &mut self.journal);
         self.groups.forget_message(queue, seq);
         true
     }

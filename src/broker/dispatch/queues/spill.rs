@@ -7,6 +7,7 @@
 //! its own copy there. Further queues, and shared subscriptions, go through the write-ahead log, and recovery
 //! deletes them.
 
+use tidegate_model::delivery_report::Reason;
 use tidegate_model::storage::EnqueueTargets;
 use tidegate_model::{DeliveryId, QueueKey, Seq, SessionKey};
 
@@ -34,6 +35,9 @@ impl Dispatcher {
     /// deliveries in flight are not written, since they end with its connection. With `scratch` the copy only
     /// saves memory, and does not survive a restart.
     pub(crate) fn spill_queue(&mut self, key: QueueKey, scratch: bool) {
+        // Stop tracking the commands of the queue, since they are known by their old sequence numbers.
+        self.reports.on_run_left(key, 0..Seq::MAX, Reason::Untracked, &mut self.journal);
+
         let id = self.queues.new_id();
         if scratch && may_use_scratch_file(&self.queues, key) {
             self.journal.create_scratch(id);

@@ -101,6 +101,7 @@ impl Dispatcher {
         session.cancel_resend(entry.seq, &mut self.journal);
         self.stats.dropped_denied += 1;
         queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
+        self.reports.on_left((own, entry.seq), DiscardCause::Denied.into(), &mut self.journal);
         self.record_undelivered(own, UndeliveredCause::Denied, 1);
     }
 }

@@ -5,8 +5,9 @@ use tidegate_admin::report::overview::{ClientsView, QueueKind, QueueView, losses
 use tidegate_admin::report::table::bytes;
 use tidegate_admin::report::unpack;
 use tidegate_model::SharedSort;
+use tidegate_model::delivery_report::TOPIC_LEVELS;
 use tidegate_model::rejections::text::{grouped, plain};
-use tidegate_model::status::{BacklogSnapshot, UnpackStatus};
+use tidegate_model::status::{BacklogSnapshot, DeliveryReportStatus, UnpackStatus};
 use tidegate_model::text::table::cut_middle;
 use tidegate_model::text::{counted, messages, span};
 
@@ -51,6 +52,7 @@ impl FigureBlock {
 pub(super) fn blocks(overview: &Overview, named: usize) -> Vec<FigureBlock> {
     let mut blocks = bridges::blocks(overview, named);
     blocks.extend(overview.unpack.as_ref().map(sites));
+    blocks.extend(overview.delivery_reports.as_ref().map(commands));
     blocks.extend([
         clients(overview),
         queues(overview, named),
@@ -87,6 +89,18 @@ fn sites(unpacked: &UnpackStatus) -> FigureBlock {
     );
     block.detail_lines("unpacked", unpack::lines(unpacked));
     block
+}
+
+fn commands(reports: &DeliveryReportStatus) -> FigureBlock {
+    let mut lines = vec![format!("{} open", grouped(reports.open))];
+    let outcomes = TOPIC_LEVELS.map(|level| (reports.outcomes.get(level).copied().unwrap_or(0), level));
+    let unpublished = [(reports.waiting, "not published yet"), (reports.lost, "lost for lack of room")];
+    for counts in [labelled_counts(outcomes), labelled_counts(unpublished)] {
+        if !counts.is_empty() {
+            lines.push(format!("delivery reports: {counts}"));
+        }
+    }
+    FigureBlock::new("commands", lines)
 }
 
 fn clients(overview: &Overview) -> FigureBlock {
