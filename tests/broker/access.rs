@@ -323,7 +323,7 @@ fn a_file_that_is_wrong_leaves_everything_as_it_was_and_says_where() {
     let passwords = std::fs::read_to_string(gateway.folder().join("passwords")).unwrap();
     for (name, content, said) in [
         ("acl", "deny all #\n\nallow anything #\n", "acl:3: \"anything\" is not an action"),
-        ("passwords", "bob:plain\n", "passwords:1: user \"bob\": the password is not hashed"),
+        ("passwords", "bob:$argon2id$v=19", "passwords:1: user \"bob\": the hash is damaged"),
         ("tidegate.toml", "[access]\npasword_file = \"x\"\n", "did you mean \"password_file\""),
         ("tidegate.toml", "[access]\npassword_file = \"missing\"\n", "missing: cannot be opened"),
     ] {

@@ -197,7 +197,7 @@ fn a_limit_that_the_system_has_lowered_is_no_change_of_the_configuration() {
 fn a_reload_that_applies_no_file_says_that_nothing_has_changed() {
     let (options, folder) = Place::new().users_stored_with(&["ann"], &[]).options();
     let gateway = options.expect_error("was not reloaded").start_in(folder);
-    for (name, text) in [("passwords", "ann:plain\n"), ("tidegate.toml", "[limits]\nreceive_max = 0\n")] {
+    for (name, text) in [("passwords", "no user\n"), ("tidegate.toml", "[limits]\nreceive_max = 0\n")] {
         std::fs::write(gateway.folder().join(name), text).unwrap();
         let refused = gateway.run(&["reload"]);
         assert_eq!(refused.status.code(), Some(2), "{}", refused.output);

@@ -29,7 +29,7 @@ pub(super) struct ReloadedFiles {
     pub needs_restart: Vec<String>,
     /// The changed keys of those sections.
     pub needs_restart_keys: Vec<String>,
-    /// Whether a start would refuse the files too. It would not if they only fit no open listener.
+    /// Whether a start would find a mistake too. It would not if the files only fit no open listener.
     pub has_mistake: bool,
 }
 
@@ -50,12 +50,12 @@ impl RunningGateway {
             ReloadScope::Users => loader.accept_users(in_force)?,
         };
 
-        let AcceptedConfig { loaded, access, rejection, .. } = &mut accepted;
+        let AcceptedConfig { loaded, access, rejection, invalid_users, .. } = &mut accepted;
         if scope == ReloadScope::All {
             loaded.warnings.extend((self.reload.warnings)(&loaded.settings, access));
         }
         let misfit = first_misfit.into_inner().filter(|(misfit, _)| Some(misfit) == rejection.as_ref());
-        let has_mistake = rejection.is_some() && misfit.is_none();
+        let has_mistake = (rejection.is_some() && misfit.is_none()) || !invalid_users.is_empty();
         let needs_restart =
             misfit.map_or_else(|| self.needs_restart(&loaded.settings), |(_, sections)| sections);
         let mut needs_restart_keys = self.reload.keys_at_start.changed_in(&KeyHashes::of(loaded));

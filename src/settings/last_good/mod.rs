@@ -2,7 +2,8 @@
 //!
 //! A file that is refused stays as it was, at a reload and at a start alike, and the others apply. Only the
 //! configuration waits for the password files and the ACL, since it may open a listener that they were to
-//! guard. A last good text is not judged again, so a stricter release starts on it.
+//! guard. A last good text is not judged again, so a stricter release starts on it. A password file is
+//! refused only if it is damaged, since its last good text would bring removed users back.
 //!
 //! A running gateway has these texts in memory, and a start finds them in the [`copy`].
 
@@ -55,7 +56,7 @@ pub struct AcceptedConfig {
     pub access: AccessConfig,
     /// The last good texts, once these files are in force.
     pub texts: ConfigTexts,
-    /// The first mistake in the files on disk.
+    /// The first mistake for which a file on disk is refused.
     pub rejection: Option<SettingsError>,
     /// The files that stay as they were, beside the configuration. `None`: all files are those on disk.
     pub kept: Option<Vec<AccessFile>>,
@@ -102,8 +103,8 @@ impl LastGoodLoader<'_> {
         self.fall_back(in_force, &[AccessFile::Acl, AccessFile::TokenKey])
     }
 
-    /// As [`accept`](Self::accept), for a start. Without a `copy`, an invalid line of a password file locks out
-    /// only its user. And if the store shows that a gateway has run here, the ACL on disk stands in for the copy.
+    /// As [`accept`](Self::accept), for a start. Without a `copy`, the ACL on disk stands in for it if the store
+    /// shows that a gateway has run here.
     ///
     /// # Errors
     /// As [`accept`](Self::accept).
@@ -118,7 +119,7 @@ impl LastGoodLoader<'_> {
 
         let loaded = on_disk?;
         let nothing = ConfigTexts::default();
-        let reading = AccessReadOptions { skips_invalid_users: true, ..AccessReadOptions::new(&nothing) };
+        let reading = AccessReadOptions::new(&nothing);
         match self.read(loaded.clone(), reading) {
             Err(rejection) if loaded.settings.store_path.exists() => {
                 let accepted = self.read(loaded, AccessReadOptions { judges_acl_order: false, ..reading })?;
@@ -172,6 +173,11 @@ impl LastGoodLoader<'_> {
 }
 
 impl AcceptedConfig {
+    /// Whether a file is refused, or a line of a password file is invalid.
+    pub fn has_mistake(&self) -> bool {
+        self.rejection.is_some() || !self.invalid_users.is_empty()
+    }
+
     /// Whether `file` is the one on disk.
     pub fn applies(&self, file: AccessFile) -> bool {
         self.texts.files().contains(&file) && self.kept.as_ref().is_none_or(|kept| !kept.contains(&file))
@@ -186,11 +192,9 @@ impl Settings {
     /// As [`read_access`](Self::read_access).
     pub fn read_access_after(&self, last_good: &ConfigTexts) -> Result<AccessConfig, SettingsError> {
         let nothing = ConfigTexts::default();
-        let (access, _) = self.read_access_with(AccessReadOptions {
-            before: &last_good.access,
-            ..AccessReadOptions::new(&nothing)
-        })?;
-        Ok(access)
+        let reading = AccessReadOptions { before: &last_good.access, ..AccessReadOptions::new(&nothing) };
+        let (access, invalid_users) = self.read_access_with(reading)?;
+        invalid_users.into_iter().next().map_or(Ok(access), Err)
     }
 }
 

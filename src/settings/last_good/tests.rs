@@ -66,7 +66,7 @@ fn figures(accepted: &AcceptedConfig) -> [usize; 3] {
 
 #[test]
 fn a_refused_file_stays_as_it_was_and_the_configuration_waits_for_the_others() {
-    let invalid_line = users(&["ann"]) + "bob:plain\n";
+    let cut = users(&["ann"]) + "pump:$argon2id$v=19";
     type Edits<'a> = &'a [(&'a str, &'a str)];
     let cases: [(Edits<'_>, [usize; 3]); 10] = [
         (&[], [9, 1, 2]),
@@ -77,7 +77,7 @@ fn a_refused_file_stays_as_it_was_and_the_configuration_waits_for_the_others() {
         (&[("acl", LATE_DENY)], [7, 1, 1]),
         (&[("acl", "\n")], [7, 1, 1]),
         (&[("passwords", "")], [7, 2, 2]),
-        (&[("passwords", &invalid_line)], [7, 2, 2]),
+        (&[("passwords", &cut)], [7, 2, 2]),
         (&[("t.toml", ""), ("passwords", "\0"), ("acl", "\0")], [7, 2, 1]),
     ];
     for (mistakes, expected) in cases {
@@ -94,6 +94,70 @@ fn a_refused_file_stays_as_it_was_and_the_configuration_waits_for_the_others() {
         assert_eq!(figures(&accepted), expected, "{mistakes:?}");
         assert_eq!(accepted.rejection.is_some(), !mistakes.is_empty(), "{mistakes:?}");
         assert_eq!(figures(&site.start(Some(&accepted.texts)).unwrap()), expected, "again: {mistakes:?}");
+    }
+}
+
+#[test]
+fn an_invalid_line_holds_back_no_removal_and_no_other_file() {
+    for (passwords, left) in [
+        (users(&["ann"]) + "pump:*", 1),
+        (users(&["ann"]) + "bob:$argon2id$v=19\n", 1),
+        (users(&["ann"]) + "a stray line\n", 1),
+        (users(&["ann", "pump", "pump"]), 1),
+        (users(&["ann"]) + &users(&["bob"]).replace("m=7168", "m=65536"), 1),
+        ("pump:*\n".to_owned(), 0),
+    ] {
+        let site = Site::new();
+        let last_good = site.texts();
+        site.write("conf.d/limits.toml", "limits.receive_max = 9");
+        site.write("passwords", &passwords);
+
+        for copy in [Some(&last_good), None] {
+            let accepted = site.start(copy).unwrap();
+            assert_eq!(figures(&accepted), [9, left, 1], "{passwords}");
+            assert_eq!((accepted.invalid_users.len(), &accepted.rejection), (1, &None), "{passwords}");
+            assert_eq!(accepted.loaded.settings.read_access().err().as_ref(), accepted.invalid_users.first());
+        }
+    }
+}
+
+#[test]
+fn without_a_copy_a_damaged_password_file_stops_the_start_only_if_no_user_is_left() {
+    let site = Site::new();
+    site.write("passwords", &(users(&["ann"]) + "pump:$argon2id$v=19"));
+    let first = site.texts();
+    assert_eq!(figures(&site.start(Some(&first)).unwrap()), [7, 1, 1]);
+
+    site.write("passwords", "a block of another file\n");
+    assert!(site.start(None).is_err());
+}
+
+#[test]
+fn a_cut_file_of_the_web_ui_forgets_no_deletion() {
+    for cut in ["eve", "eve:", "eve:$argon2id$v=19"] {
+        let site = Site::new();
+        site.write("data/passwords", &(users(&["eve"]) + "pump:!\n"));
+        let last_good = site.texts();
+        site.write("data/passwords", cut);
+        let users = site.start(Some(&last_good)).unwrap().access.policy.users.unwrap();
+        assert_eq!(users.names(), ["ann", "eve"], "{cut}");
+    }
+}
+
+#[test]
+fn a_deletion_in_the_web_ui_outlasts_a_password_file_with_an_invalid_line() {
+    for cut in ["pu", "pump:", "pump:$argon2id\n"] {
+        let site = Site::new();
+        site.write("data/passwords", "pump:!\n");
+        let mut last_good = site.texts();
+        for passwords in [users(&["ann", "pump"]), users(&["ann"]) + cut, users(&["ann", "pump"])] {
+            site.write("passwords", &passwords);
+            let accepted = site.start(Some(&last_good)).unwrap();
+            crate::reconcile_passwords(&site.path("data/passwords"), &accepted.texts.access).unwrap();
+
+            assert!(accepted.access.policy.users.unwrap().is_deleted("pump"), "{cut}");
+            last_good = accepted.texts;
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! A gateway that has run comes back on its last good files, and a refused file blocks no revocation.
 
 mod own_files;
+mod random_passwords;
 
 use std::fs;
 use std::io::Read;
@@ -150,6 +151,21 @@ fn revocations_pass_refused_files_and_hold_after_power_cuts() {
         assert_eq!(publishers(&site.gateway), [false; 3]);
         login("ann").open(site.gateway.address()).unwrap();
     }
+}
+
+#[test]
+fn a_reload_names_an_invalid_line_beside_a_refused_file_and_applies_the_other_lines() {
+    let Site { gateway, .. } = start(place());
+    let mut stolen = login("one").open(gateway.address()).unwrap();
+    passwd(gateway.folder(), &["passwords", "-D", "two"], "");
+    let passwords = fs::read_to_string(gateway.folder().join("passwords")).unwrap();
+    write(&gateway, "passwords", &format!("one:*\n{passwords}"));
+    write(&gateway, "conf.d/new.toml", TYPO);
+
+    let said = refused_reload(&gateway);
+    assert!(said.contains("conections_max") && said.contains("passwords:1: user \"one\""), "{said}");
+    assert_eq!(stolen.closed_because().unwrap(), Some(NOT_AUTHORIZED));
+    assert_eq!(publishers(&gateway), [false, false, true]);
 }
 
 #[test]
