@@ -3,6 +3,9 @@
 //! An address that the machine does not have yet is bound at once with `IP_FREEBIND`, so nothing has to poll
 //! for it. That option is used only after the ordinary bind has reported the address missing. Accepting is
 //! bounded by `accept_rate` and by the connection limits of [`ConnectionGate`].
+//!
+//! If the gateway has a copy of its last good files, a taken port stops only its listener, which is tried again
+//! every few seconds. After a clean stop the first start still fails, and so does any start without a copy.
 
 pub(crate) mod accept;
 mod accept_rate;
@@ -34,8 +37,8 @@ use accept_rate::AcceptRate;
 const BACKLOG: i32 = 4096;
 /// Pause after `accept` failed for want of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How often the folder of a Unix socket is polled until it exists.
-const FOLDER_PAUSE: Duration = Duration::from_secs(1);
+/// Pause between two attempts to bind a listener that the start has left unbound.
+const BIND_PAUSE: Duration = Duration::from_secs(2);
 /// Silence after which the kernel sends TCP keep-alive probes, for clients without an MQTT keep-alive.
 const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(120);
 const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -77,8 +80,9 @@ pub enum BoundSocket {
     /// TCP on both addresses of `localhost`.
     Pair(std::net::TcpListener, std::net::TcpListener),
     Unix(std::os::unix::net::UnixListener),
-    /// A Unix socket whose folder does not exist yet.
-    Awaited(Box<Listener>),
+    /// A listener that is bound later: its port is taken, or the folder of its Unix socket does not exist yet.
+    /// The text says why. It is dropped once the listener is bound, which the status sees by a weak reference.
+    Awaited(Box<Listener>, Arc<str>),
 }
 
 /// Binds a configured address. One that this machine does not have yet (DHCP, a VPN, Wi-Fi) is bound all the
@@ -93,7 +97,7 @@ pub fn bind(listener: &Listener) -> Result<Option<BoundSocket>, ListenError> {
             addr: *addr,
             error,
         }),
-        Endpoint::Path(path) if path.parent().is_some_and(|folder| !folder.exists()) => {
+        Endpoint::Path(path) if lacks_folder(path) => {
             // Warn and bind the socket later: folders below /run are missing after a boot until their owner
             // creates them.
             warn!(
@@ -101,7 +105,7 @@ pub fn bind(listener: &Listener) -> Result<Option<BoundSocket>, ListenError> {
                 "{}: this listener starts as soon as it can, the others are serving",
                 rights::no_folder(path)
             );
-            Ok(Some(BoundSocket::Awaited(Box::new(listener.clone()))))
+            Ok(Some(BoundSocket::Awaited(Box::new(listener.clone()), rights::no_folder(path).into())))
         }
         Endpoint::Path(path) => {
             let bound = bind_unix(path, listener).map(BoundSocket::Unix);
@@ -110,15 +114,26 @@ pub fn bind(listener: &Listener) -> Result<Option<BoundSocket>, ListenError> {
     }
 }
 
+/// A warning if another program holds the port of a `listener` that this gateway has not opened.
+pub fn taken_port(listener: &Listener) -> Option<String> {
+    let addr = listener.addr()?;
+    let error = open(addr, listener.ipv6_only.then_some(true), false).err()?;
+    let is_taken = error.kind() == io::ErrorKind::AddrInUse;
+    is_taken.then(|| ListenError::Tcp { url: listener.url.clone(), addr, error }.to_string())
+}
+
 fn bind_tcp(addr: SocketAddr, listener: &Listener) -> io::Result<Option<BoundSocket>> {
     let only_v6 = (listener.ipv6_only || listener.dual_stack).then_some(listener.ipv6_only);
     let first = match listen_on(addr, only_v6) {
         Ok(first) => first,
         Err(error) => {
             let fallback = Ipv6Fallback::after(&error, addr, listener.ipv6_only).ok_or(error)?;
+            let instead =
+                if let Ipv6Fallback::Ipv4(addr) = fallback { Some(listen_on(addr, None)?) } else { None };
+            // Warn only after the bind, which is repeated while the port is taken.
             warn!(url = listener.url, "{fallback}");
-            let Ipv6Fallback::Ipv4(addr) = fallback else { return Ok(None) };
-            listen_on(addr, None)?
+            let Some(instead) = instead else { return Ok(None) };
+            instead
         }
     };
     let address = first.local_addr()?;
@@ -226,23 +241,27 @@ fn is_stale(path: &Path) -> bool {
     }
 }
 
-/// Binds a Unix socket as soon as its folder is there.
-async fn bind_later(path: &Path, listener: &Listener) -> UnixListener {
+/// Tries to bind a listener until that succeeds.
+async fn bind_later(listener: &Listener) -> BoundSocket {
     let mut has_warned = false;
     loop {
-        tokio::time::sleep(FOLDER_PAUSE).await;
-        if path.parent().is_some_and(|folder| !folder.exists()) {
+        tokio::time::sleep(BIND_PAUSE).await;
+        if matches!(&listener.endpoint, Endpoint::Path(path) if lacks_folder(path)) {
             continue;
         }
-        match bind_unix(path, listener).and_then(|bound| Ok(UnixListener::from_std(bound)?)) {
-            Ok(bound) => return bound,
+        match bind(listener) {
+            Ok(Some(bound)) => return bound,
             Err(error) if !has_warned => {
                 has_warned = true;
-                warn!("cannot listen on {} yet: {error}", listener.url);
+                warn!("{error}. It is tried again every few seconds");
             }
-            Err(_) => {}
+            Ok(None) | Err(_) => {}
         }
     }
+}
+
+fn lacks_folder(path: &Path) -> bool {
+    path.parent().is_some_and(|folder| !folder.exists())
 }
 
 #[derive(Debug)]
@@ -250,7 +269,6 @@ enum ListenSocket {
     Tcp(TcpListener),
     Pair(TcpListener, TcpListener),
     Unix(UnixListener),
-    Awaited(Box<Listener>),
 }
 
 /// A listening socket of this thread's event loop.
@@ -265,33 +283,30 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Registers a bound socket with this thread's event loop.
+    /// Registers a bound socket with this thread's event loop. An awaited listener is bound first.
     ///
     /// # Errors
     /// If the registration fails.
-    pub(crate) fn new(
-        bound: BoundSocket,
+    pub(crate) async fn new(
+        mut bound: BoundSocket,
         rate_max: Option<u32>,
         gate: Arc<ConnectionGate>,
     ) -> io::Result<Self> {
-        let socket = match bound {
-            BoundSocket::Tcp(listener) => ListenSocket::Tcp(TcpListener::from_std(listener)?),
-            BoundSocket::Pair(first, second) => {
-                ListenSocket::Pair(TcpListener::from_std(first)?, TcpListener::from_std(second)?)
+        let socket = loop {
+            match bound {
+                BoundSocket::Tcp(listener) => break ListenSocket::Tcp(TcpListener::from_std(listener)?),
+                BoundSocket::Pair(first, second) => {
+                    break ListenSocket::Pair(TcpListener::from_std(first)?, TcpListener::from_std(second)?);
+                }
+                BoundSocket::Unix(listener) => break ListenSocket::Unix(UnixListener::from_std(listener)?),
+                BoundSocket::Awaited(listener, _reason) => bound = bind_later(&listener).await,
             }
-            BoundSocket::Unix(listener) => ListenSocket::Unix(UnixListener::from_std(listener)?),
-            BoundSocket::Awaited(listener) => ListenSocket::Awaited(listener),
         };
         Ok(Self { socket, rate: AcceptRate::new(rate_max), started: Instant::now(), gate, failing: false })
     }
 
     /// Accepts the next connection, within the limit on the accept rate.
     pub(crate) async fn next(&mut self) -> (ClientSocket, PeerAddress) {
-        if let ListenSocket::Awaited(listener) = &self.socket
-            && let Endpoint::Path(path) = &listener.endpoint
-        {
-            self.socket = ListenSocket::Unix(bind_later(path, listener).await);
-        }
         loop {
             match self.accept().await {
                 Ok((stream, from)) => {
@@ -324,8 +339,6 @@ impl Acceptor {
             ListenSocket::Unix(listener) => {
                 return Ok((ClientSocket::Unix(listener.accept().await?.0), PeerAddress::Local));
             }
-            // Not reached: `next` binds an awaited Unix socket before it accepts.
-            ListenSocket::Awaited(_) => return Err(io::ErrorKind::NotConnected.into()),
         };
         Ok((ClientSocket::Tcp(stream), PeerAddress::Ip(from)))
     }

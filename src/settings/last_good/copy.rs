@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
-use tidegate_files::{edit, text};
+use tidegate_files::{edit, rights, text};
 
 use super::{AccessTexts, ConfigTexts, FileText};
 use crate::ACCESS_FILE_BYTES_MAX;
@@ -50,6 +50,21 @@ pub enum CopyError {
 /// The copy at `path`. `None`: there is none, it is damaged, or another user could have written it.
 pub fn read(path: &Path) -> Option<ConfigTexts> {
     parse(&read_private(path)?)
+}
+
+/// Why a start with the configuration `file` ignores the copy at `path`. `None`: it does not, or there is none.
+pub fn why_ignored(path: &Path, file: Option<&Path>) -> Option<String> {
+    path.symlink_metadata().ok()?;
+    let why = match read(path) {
+        Some(texts) if texts.are_of(file) => return None,
+        Some(_) => "it was made for another configuration file".to_owned(),
+        None if open(path).is_some_and(|file| is_private(&file)) => "it is damaged".to_owned(),
+        None => {
+            let user = rights::user_name(rustix::process::geteuid().as_raw());
+            format!("it is trusted only as a regular file of user {user} with mode 600")
+        }
+    };
+    Some(format!("{}, the copy of the last good files, is ignored: {why}", path.display()))
 }
 
 /// The configuration in the copy at `path`, whoever has written it. It may only serve to find that gateway.

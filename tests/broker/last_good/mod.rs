@@ -2,6 +2,7 @@
 
 mod own_files;
 mod random_passwords;
+mod taken_ports;
 
 use std::fs;
 use std::io::Read;
@@ -116,12 +117,34 @@ fn without_a_copy_that_can_be_trusted_a_refused_start_ends_with_code_2() {
     let on_other_file =
         crate::harness::run_program(&["run", "-c", &other, "--data-dir", &data], gateway.folder());
     assert_eq!(on_other_file.status.code(), Some(2), "{}", on_other_file.output);
+    assert!(on_other_file.output.contains("is ignored"), "{}", on_other_file.output);
 
     let copy = gateway.folder().join(COPY);
+    let assert_refused = |ending: &str| {
+        write(&gateway, "second.txt", "");
+        let failed = gateway.second_process();
+        let said = failed.output.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(failed.status.code() == Some(2) && said.contains("conections_max"), "{said}");
+        assert!(said.ends_with(ending) && said.contains("is ignored") == copy.exists(), "{said}");
+    };
     fs::set_permissions(&copy, fs::Permissions::from_mode(0o666)).unwrap();
-    assert_eq!(gateway.second_process().status.code(), Some(2));
+    assert_refused("with mode 600");
+    fs::set_permissions(&copy, fs::Permissions::from_mode(0o600)).unwrap();
+    write(&gateway, COPY, "[[config");
+    assert_refused("it is damaged");
     fs::remove_file(&copy).unwrap();
-    assert_eq!(gateway.second_process().status.code(), Some(2));
+    assert_refused("");
+}
+
+#[test]
+fn a_start_on_sound_files_warns_of_a_copy_that_it_could_not_have_used() {
+    let Site { mut gateway, .. } = start(place());
+    cut_power(&mut gateway);
+    assert!(!gateway.log().contains("is ignored"));
+
+    fs::set_permissions(gateway.folder().join(COPY), fs::Permissions::from_mode(0o660)).unwrap();
+    cut_power(&mut gateway);
+    gateway.await_line(&["WARN", "last-good", "is ignored", "mode 600"]);
 }
 
 #[test]

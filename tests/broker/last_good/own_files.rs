@@ -115,6 +115,25 @@ fn a_reload_keeps_listeners_out_of_the_copy_with_which_no_start_would_succeed() 
 }
 
 #[test]
+fn a_new_listener_on_a_taken_port_is_named_by_the_reload_and_stops_no_start() {
+    let machine = Machine::new("tidegate.toml", "STATE_DIRECTORY");
+    machine.write("tidegate.toml", &machine.toml());
+    let gateway = machine.start();
+    let [free, taken] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let _other_program = std::net::TcpListener::bind(&taken).unwrap();
+    let listeners = format!("[[listener]]\nurl = 'mqtt://{free}'\n[[listener]]\nurl = 'ws://{taken}'\n");
+    machine.write("conf.d/new.toml", &listeners);
+
+    let said = machine.ask("reload").1.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert_eq!(said.matches("another program listens").count(), 1, "{said}");
+    assert!(said.contains(&format!("cannot listen on ws://{taken}")), "{said}");
+
+    drop(gateway);
+    let _gateway = machine.start();
+    assert_eq!(machine.may_publish(), [true; 2]);
+}
+
+#[test]
 fn a_mosquitto_conf_gets_no_copy_and_its_mistakes_block_no_revocation() {
     let machine = Machine::new("mosquitto.conf", "STATE_DIRECTORY");
     let [passwords, acl] = ["passwords", "acl"].map(|name| machine.path(name).display().to_string());

@@ -144,7 +144,7 @@ pub fn start(
 async fn accept(shared: Rc<Handshakes>, listener: HandshakeListener) {
     let HandshakeListener { index, listener, bound, certificates } = listener;
     let handshaker = Rc::new(handshake::Handshaker { index, listener, certificates });
-    let mut listening = match Acceptor::new(bound, shared.accept_rate_max, Arc::clone(&shared.gate)) {
+    let mut listening = match Acceptor::new(bound, shared.accept_rate_max, Arc::clone(&shared.gate)).await {
         Ok(listening) => listening,
         Err(error) => return error!(%error, url = handshaker.listener.url, "the listener cannot run"),
     };
