@@ -35,9 +35,14 @@ rm -f /data/logins.new
     jq --raw-output '.logins[] | .username + ":" + .password' /data/options.json
     if "$provides"; then echo "$SERVICE_USER:$(cat /data/service-password)"; fi
 } | tidegate passwd --batch --keep-blanks /data/logins.new
+# The gateway would take an empty file for a lost one, and admit the logins of its last good copy.
+echo "# Made from the app's options at each start." >>/data/logins.new
 mv /data/logins.new /data/logins
 
 if "$provides" && ! provide_service; then
     echo "The Supervisor has not accepted the service mqtt. Restart this app, or enter a login in the other apps." >&2
 fi
+# After a clean stop, a first start on a refused file or a taken port fails. The Supervisor makes no second one, so
+# remove the record of that stop.
+rm -f /data/last-good.stopped
 exec tidegate run --config /etc/tidegate/tidegate.toml
