@@ -3,13 +3,16 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
-use std::os::unix::fs::symlink;
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::harness::{
-    Client, Disk, Login, Message, PATIENCE, Version, eventually, free_port, needs, program, write_script,
+    Ca, Client, Disk, GatewayOptions, Login, Message, PATIENCE, Version, eventually, free_port, needs,
+    program, write_script,
 };
 
 /// A file of the repository, with the folders `moved` below `root`.
@@ -21,6 +24,14 @@ fn shipped(name: &str, root: &Path, moved: &[&str]) -> String {
 /// A process that ends with the test.
 struct App(Child);
 
+impl App {
+    /// Stops it cleanly, as the Supervisor does.
+    fn stop(mut self) {
+        kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
+        assert!(self.0.wait().unwrap().success());
+    }
+}
+
 impl Drop for App {
     fn drop(&mut self) {
         let _ = self.0.kill();
@@ -28,18 +39,32 @@ impl Drop for App {
     }
 }
 
-/// Lays the Home Assistant app below `root`, with its Supervisor at `supervisor`. Returns what starts it and
-/// logs in. `None`: a tool of the base image is missing.
+/// As [`lay_app`], and returns what starts the app and logs in.
 fn install_app(root: &Path, supervisor: &str) -> Option<impl Fn() -> (App, Client) + use<>> {
+    let address = ([127, 0, 0, 1], free_port()).into();
+    let spawn = lay_app(root, supervisor, address)?;
+    Some(move || {
+        let app = spawn();
+        let open = || app_login().open(address).map_err(|error| error.to_string());
+        (app, eventually("the app", PATIENCE, open))
+    })
+}
+
+fn app_login() -> Login {
+    Login::fresh(Version::V5, "ha").user("ha", "secret")
+}
+
+/// Lays the Home Assistant app below `root`, with its Supervisor at `supervisor`. Returns what spawns it.
+/// `None`: a tool of the base image is missing.
+fn lay_app(root: &Path, supervisor: &str, address: SocketAddr) -> Option<impl Fn() -> App + use<>> {
     needs::peer(|| needs::program("jq").and(needs::program("curl")))?;
     let root = root.to_owned();
-    let address = format!("127.0.0.1:{}", free_port());
     for part in &["data", "bin", "etc/tidegate"] {
         fs::create_dir_all(root.join(part)).unwrap();
     }
     let moved =
         |name: &str| shipped(&format!("config/home-assistant/{name}"), &root, &["/data", "/etc/tidegate"]);
-    let config = moved("tidegate.toml").replace("0.0.0.0:1883", &address);
+    let config = moved("tidegate.toml").replace("0.0.0.0:1883", &address.to_string());
     assert!(config.contains(&format!("data_dir = \"{}/data\"", root.display())), "{config}");
     fs::write(root.join("etc/tidegate/tidegate.toml"), config).unwrap();
     let script = moved("run.sh").replace("http://supervisor/", &format!("http://{supervisor}/"));
@@ -53,10 +78,7 @@ fn install_app(root: &Path, supervisor: &str) -> Option<impl Fn() -> (App, Clien
         run.arg(root.join("run.sh")).env_clear().env("PATH", format!("{}/bin:/usr/bin:/bin", root.display()));
         // An emulator finds its libraries by these.
         run.envs(std::env::vars().filter(|(name, _)| name.starts_with("QEMU_")));
-        let app = App(run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-        let login = Login::fresh(Version::V5, "ha").user("ha", "secret");
-        let open = || login.open(address.parse().unwrap()).map_err(|error| error.to_string());
-        (app, eventually("the app", PATIENCE, open))
+        App(run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
     })
 }
 
@@ -125,6 +147,84 @@ fn the_home_assistant_app_keeps_its_data_in_data_with_an_empty_environment() {
             "{deprecated}"
         );
     }
+}
+
+#[test]
+fn the_only_start_of_the_home_assistant_app_passes_a_typo_and_admits_no_removed_login() {
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path();
+    let address = ([127, 0, 0, 1], free_port()).into();
+    let Some(spawn) = lay_app(root, &format!("127.0.0.1:{}", free_port()), address) else { return };
+    let admits = || {
+        let ask = || app_login().ask(address).map_err(|error| error.to_string());
+        let app = spawn();
+        let reason = eventually("the app", PATIENCE, ask).connack.reason;
+        app.stop();
+        reason == 0
+    };
+    assert!(admits());
+
+    fs::create_dir(root.join("etc/tidegate/conf.d")).unwrap();
+    fs::write(root.join("etc/tidegate/conf.d/typo.toml"), "limits.conections_max = 50\n").unwrap();
+    assert!(admits());
+
+    fs::write(root.join("data/options.json"), r#"{"logins": [], "mqtt_service": false}"#).unwrap();
+    assert!(!admits());
+}
+
+/// Runs `postinst` for an upgrade of the gateway in `root`. Returns whether it restarts the service.
+fn upgrade_restarts(root: &Path) -> bool {
+    let script = shipped("cross/debian/postinst", Path::new(r#""$ROOT""#), &["/etc/"])
+        .replace("/var/lib/tidegate", r#""$ROOT/data""#)
+        .replace("/run/systemd/system", r#""$ROOT""#);
+    let bin = root.join("bin");
+    fs::create_dir_all(&bin).unwrap();
+    for tool in ["getent", "systemctl", "deb-systemd-invoke"] {
+        write_script(&bin.join(tool), &format!("#!/bin/sh\ntouch \"$ROOT/ran-{tool}\"\n"));
+    }
+    let with_config = format!("'{}' \"$@\" --config \"$ROOT/tidegate.toml\"", program().display());
+    write_script(&bin.join("tidegate"), &format!("#!/bin/sh\nexec {with_config}\n"));
+
+    let mut run = Command::new("sh");
+    run.args(["-c", &script, "postinst", "configure", "0.17.0"]).env("ROOT", root).env("HOME", root);
+    let done = run.env("PATH", format!("{}:/usr/bin:/bin", bin.display())).output().unwrap();
+    let said = String::from_utf8_lossy(&done.stderr);
+    let restarts = fs::remove_file(root.join("ran-deb-systemd-invoke")).is_ok();
+    assert!(done.status.success() && said.contains("NOT RESTARTED") != restarts, "{said}");
+    restarts
+}
+
+#[test]
+fn an_upgrade_spares_the_old_process_unless_the_last_good_files_help() {
+    let folder = tempfile::tempdir().unwrap();
+    let (cert_file, key_file) = Ca::new("the site").sign("server", folder.path());
+    let token_key = folder.path().join("token-key");
+    fs::write(&token_key, "0123456789abcdef".repeat(4)).unwrap();
+    let config = format!(
+        "[jwt]\nalgorithm = 'HS256'\nkey_file = 'token-key'\n[[listener]]\nurl = 'mqtts://127.0.0.1:{}'\n\
+         cert_file = {cert_file:?}\nkey_file = {key_file:?}\n",
+        free_port()
+    );
+    let mut gateway = GatewayOptions::new().config(&config).start_in(folder);
+    gateway.kill();
+    let root = gateway.folder();
+
+    for config in [config.as_str(), "limits.conections_max = 50\n"] {
+        fs::write(root.join("tidegate.toml"), config).unwrap();
+        assert!(upgrade_restarts(root), "{config}");
+        for key in [&key_file, &token_key] {
+            let good = fs::read(key).unwrap();
+            fs::write(key, "no key").unwrap();
+            assert!(!upgrade_restarts(root), "{key:?} with {config}");
+            fs::write(key, good).unwrap();
+        }
+    }
+
+    let copy = root.join("data/last-good");
+    fs::set_permissions(&copy, fs::Permissions::from_mode(0o660)).unwrap();
+    assert!(!upgrade_restarts(root));
+    fs::remove_file(copy).unwrap();
+    assert!(!upgrade_restarts(root));
 }
 
 /// Runs `postrm purge` on the folders below `root`; users and services of this machine are not seen.

@@ -66,7 +66,7 @@ const ASKING: &[CommandSpec] = &[
 const OTHERS: &[CommandSpec] = &[
     changes("run", &[FILE, OVERRIDES, "--standby --verbose"]),
     changes("reload", &[FILE, OVERRIDES]),
-    reads("check", &[FILE, OVERRIDES, "--user --topic --show"]),
+    reads("check", &[FILE, OVERRIDES, "--user --topic --show --last-good"]),
     reads("acl explain", &[FILE, OVERRIDES, "--listener --json"]),
     reads("bridge test", &[FILE, OVERRIDES, "--topic --own-client-id"]),
     reads("bridge where", &[FILE, OVERRIDES]),
