@@ -256,10 +256,11 @@ impl Dispatcher {
         );
     }
 
-    /// Pauses or resumes the queue's publishers as needed, after its consumer has acknowledged or received a
-    /// message.
+    /// Updates the consumer's grace, and pauses or resumes the queue's publishers as needed, after the consumer has
+    /// connected, or has acknowledged or received a message.
     #[inline]
     pub(crate) fn on_consumer_progress(&mut self, key: QueueKey, now: Now) {
+        self.update_grace(key, now.mono);
         let owners = QueueOwnerView::new(&self.sessions, &self.groups);
         self.flow.on_progress(key, &mut self.queues[key], &self.budget, owners, now.mono);
     }

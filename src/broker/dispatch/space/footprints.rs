@@ -26,7 +26,7 @@ pub(super) struct QueueDiskUsage {
 /// The disk space of several queues, in which a message that they share counts once.
 #[derive(Debug, Default)]
 pub(super) struct JointDiskUsage {
-    own_bytes: u64,
+    pub(super) bytes: u64,
     /// For each set of queues that collect the same messages, the most that one of them holds.
     shared_bytes: BTreeMap<Option<u64>, u64>,
 }
@@ -70,6 +70,11 @@ impl QueueDiskUsage {
         }
     }
 
+    /// Whether some of the messages are shared, and all of them take at least `bytes`.
+    pub(super) fn shares_and_holds(self, bytes: u64) -> bool {
+        self.shared_bytes > 0 && self.bytes() >= bytes
+    }
+
     /// If most of the messages are shared, a number that is the same for the queues which share them.
     pub(super) fn shared_set(self) -> Option<u64> {
         self.last_shared_block.filter(|_| self.shared_bytes > self.own_bytes)
@@ -77,14 +82,12 @@ impl QueueDiskUsage {
 }
 
 impl JointDiskUsage {
-    pub(super) fn add(&mut self, usage: QueueDiskUsage) {
-        self.own_bytes += usage.own_bytes;
+    /// Returns the disk space of the queues so far.
+    pub(super) fn add(&mut self, usage: QueueDiskUsage) -> u64 {
         let shared_bytes = self.shared_bytes.entry(usage.last_shared_block).or_default();
+        self.bytes += usage.own_bytes + usage.shared_bytes.saturating_sub(*shared_bytes);
         *shared_bytes = usage.shared_bytes.max(*shared_bytes);
-    }
-
-    pub(super) fn bytes(&self) -> u64 {
-        self.own_bytes + self.shared_bytes.values().sum::<u64>()
+        self.bytes
     }
 }
 

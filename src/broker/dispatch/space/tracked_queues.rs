@@ -13,17 +13,16 @@ use tidegate_model::storage::MessageSpace;
 use tidegate_model::text::waiting;
 use tidegate_model::{Mono, QueueKey, SessionKey, SharedSort};
 
-use super::files::FileId;
+use super::files::{FileId, FileUsage};
 use super::{DiskSpace, FILLING_PERCENT, NEARLY_EMPTY_BYTES, SCARCE_PERCENT};
 use crate::dispatch::queues::owners::QueueOwnerView;
 use crate::queue::expiry::ExpiryPass;
 use crate::queue::table::Queues;
 use crate::queue::{PageLoadState, Queue};
+use crate::session::grace::STALL_MILLIS;
 
 /// Time between two checks for expired messages and stalled consumers, while a disk is filling up.
 const CHECK_MILLIS: u64 = 1_000;
-/// A consumer that acknowledges nothing for so long is stalled.
-const STALL_MILLIS: u64 = 30_000;
 /// A consumer that acknowledges nothing for this long is stalled, if its queue has grown by a quarter of the
 /// file's space meanwhile, or may be blocking the store.
 const FLOODED_STALL_MILLIS: u64 = 3_000;
@@ -69,11 +68,6 @@ struct TrackedQueue {
     is_stalled: bool,
     /// Whether the queue has lost old messages as a leftover since its consumer last acknowledged one.
     has_given_way: bool,
-    /// Since when the consumer has been connected at each check.
-    connected_since: Option<Mono>,
-    /// Until when the session loses no message, because its consumer has just acknowledged one and may only
-    /// be restarting. Publishers and bridges wait meanwhile, if the disk is full.
-    spared_until: Option<Mono>,
     /// The queue's count of settled bytes when its file became full, plus the bytes admitted since. What the
     /// consumer settles beyond that is room for new messages of this queue. `None`: the file is not full.
     freed_from: Option<u64>,
@@ -119,19 +113,6 @@ impl TrackedQueues {
         self.all.entry(key).and_modify(|tracked| tracked.has_given_way = true);
     }
 
-    /// Whether the queue belongs to a persistent session that is offline or acknowledges nothing.
-    pub(super) fn is_stalled_subscriber(
-        &self,
-        key: QueueKey,
-        queue: &Queue,
-        owners: QueueOwnerView<'_>,
-    ) -> bool {
-        queue.is_persistent()
-            && owners.is_subscriber(queue)
-            && !self.is_served(key, queue, owners)
-            && self.get(key, queue).is_some_and(|tracked| tracked.spared_until.is_none())
-    }
-
     /// Bytes that the queue's consumer has freed since the file is full, and that no new message has taken.
     pub(super) fn freed_bytes(&self, key: QueueKey, queue: &Queue) -> u64 {
         let from = self.get(key, queue).and_then(|tracked| tracked.freed_from);
@@ -152,16 +133,7 @@ impl TrackedQueues {
 
 impl TrackedQueue {
     fn new(serial: u32, now: Progress) -> Self {
-        Self {
-            serial,
-            first: now,
-            last: now,
-            is_stalled: false,
-            has_given_way: false,
-            connected_since: None,
-            spared_until: None,
-            freed_from: None,
-        }
+        Self { serial, first: now, last: now, is_stalled: false, has_given_way: false, freed_from: None }
     }
 
     fn has_not_moved(&self, queue: &Queue) -> bool {
@@ -173,13 +145,7 @@ impl TrackedQueue {
     fn update(&mut self, now: Progress, room: Option<MessageSpace>, is_full: bool, may_block_store: bool) {
         if now.settled_bytes != self.last.settled_bytes {
             self.has_given_way = false;
-            // Grant a second of grace for each second of connection: a display that wakes briefly, takes a few
-            // messages and sleeps would otherwise be spared for ever.
-            let earned = self.connected_since.map_or(0, |since| now.at.millis_since(since));
-            self.spared_until = self.spared_until.max(Some(now.at.plus_millis(earned.min(STALL_MILLIS))));
         }
-        self.spared_until.take_if(|until| *until <= now.at);
-        self.connected_since = now.can_take.then(|| self.connected_since.unwrap_or(now.at));
 
         // Restart the stall timer at an acknowledgement, and while the consumer cannot get messages or has none.
         let could_take = self.last.can_take && self.last.bytes > 0;
@@ -220,6 +186,7 @@ impl DiskSpace {
         owners: QueueOwnerView<'_>,
         now: Mono,
     ) -> DiskWatchState {
+        self.graces.on_check(now);
         self.track_queues(queues, owners, now);
         let watched = self.files.all().filter(|(_, file)| self.is_watched(file));
         let watched: Vec<FileId> = watched.map(|(id, _)| id).collect();
@@ -235,6 +202,15 @@ impl DiskSpace {
         }
         self.next_review.get_or_insert(now.plus_millis(CHECK_MILLIS));
         if was_watching { DiskWatchState::Continues } else { DiskWatchState::Begins }
+    }
+
+    /// Whether the queue belongs to a persistent session that is offline or acknowledges nothing, and has no grace.
+    pub(super) fn is_past_grace(&self, key: QueueKey, queue: &Queue, owners: QueueOwnerView<'_>) -> bool {
+        queue.is_persistent()
+            && owners.is_subscriber(queue)
+            && !self.tracked.is_served(key, queue, owners)
+            && self.tracked.has(key, queue)
+            && !self.graces.has(queue)
     }
 
     /// Ends a check of the disks. Returns the queues to ask [`stalled_clients`](Self::stalled_clients) about, the
@@ -279,27 +255,25 @@ impl DiskSpace {
         }
     }
 
-    /// Finds the files in which the nearly empty queues of subscribers are a crowd.
-    fn find_crowds(&mut self, queues: &Queues, owners: QueueOwnerView<'_>) {
-        let files: Vec<FileId> = self.files.all().map(|(id, _)| id).collect();
-        for id in files {
+    /// The files in which the nearly empty queues of subscribers are a crowd.
+    fn crowded_files(&self, queues: &Queues, owners: QueueOwnerView<'_>) -> Vec<FileId> {
+        let is_crowded = |&(id, file): &(FileId, &FileUsage)| {
             let small = queues.iter().filter(|(_, queue)| can_join_crowd(queue, owners));
             let in_file = small.filter(|(_, queue)| self.files.of(queue) == id);
             let bytes: u64 = in_file.map(|(_, queue)| queue.bytes()).sum();
-            let is_notable = |room: MessageSpace| bytes >= NEARLY_EMPTY_BYTES.max(room.total / CROWD_DIVISOR);
-            self.files[id].is_crowded = self.files[id].room().is_some_and(is_notable);
-        }
+            file.room().is_some_and(|room| bytes >= NEARLY_EMPTY_BYTES.max(room.total / CROWD_DIVISOR))
+        };
+        self.files.all().filter(is_crowded).map(|(id, _)| id).collect()
     }
 
     /// Rebuilds the list of the tracked queues, the largest first, and updates whether their consumers are stalled.
     fn track_queues(&mut self, queues: &Queues, owners: QueueOwnerView<'_>, now: Mono) {
-        self.find_crowds(queues, owners);
+        let crowded = self.crowded_files(queues, owners);
         let TrackedQueues { all, largest, .. } = &mut self.tracked;
         let before = std::mem::take(all);
         largest.clear();
-        // Track the empty queues of a crowd too, so that their sessions earn their grace.
         let is_tracked = |queue: &Queue| match can_join_crowd(queue, owners) {
-            true => self.files[self.files.of(queue)].is_crowded,
+            true => crowded.contains(&self.files.of(queue)),
             false => !queue.is_volatile() && queue.bytes() >= NEARLY_EMPTY_BYTES,
         };
         for (key, queue) in queues.iter().filter(|(_, queue)| is_tracked(queue)) {
