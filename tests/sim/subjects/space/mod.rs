@@ -9,6 +9,7 @@
 //! `TIDEGATE_SIM_SPACE_SEEDS=n` runs so many seeds.
 
 mod leftovers;
+mod restarts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
