@@ -84,6 +84,7 @@ impl Response {
             DialError::Connect(
                 ConnectError::NoRoute { .. } | ConnectError::NoSocket(..) | ConnectError::AddressFamily(..),
             ) => Self::NoRoute,
+            DialError::Connect(ConnectError::NoCarrier(_)) => Self::NoRoute,
             DialError::Connect(ConnectError::Failed(_, error)) => match error.kind() {
                 ErrorKind::AddrNotAvailable => Self::NoRoute,
                 _ => Self::Error,

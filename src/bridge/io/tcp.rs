@@ -27,7 +27,8 @@ pub struct ConnectionAddresses {
     pub peer: SocketAddr,
 }
 
-/// A TCP connection whose bytes count in a [`ByteMeter`], while its interface is metered.
+/// A TCP connection whose bytes count in a [`ByteMeter`], unless both its route and the interface over which it
+/// was opened are unmetered.
 #[derive(Debug)]
 pub struct MeteredStream {
     stream: TcpStream,
@@ -50,12 +51,12 @@ impl MeteredStream {
             tally: ConnectionTally::new(peer.is_ipv4()),
             phase: Phase::Connecting,
             is_metered: meter.counts(interface.as_deref()),
-            interface,
             counted: WireBytes::default(),
         };
         let connection = Arc::new(Connection {
             socket: SockRef::from(&socket).try_clone().ok(),
             peer,
+            opened_over: interface,
             request: OnceLock::new(),
             meter: meter.clone(),
             state: Mutex::new(state),
@@ -156,20 +157,19 @@ impl TcpHandle {
         })
     }
 
-    /// The interface by which the connection's packets leave, if it is known.
-    pub fn interface(&self) -> Option<String> {
-        self.0.as_ref()?.change(|state| state.interface.clone())
+    /// The interface over which the connection was opened, if it is known.
+    pub fn opened_over(&self) -> Option<String> {
+        self.0.as_ref()?.opened_over.clone()
     }
 
-    /// Prices all further bytes by this interface.
-    pub fn set_interface(&self, interface: Option<String>) {
+    /// Prices all further bytes, which leave by this interface.
+    pub fn set_route(&self, interface: Option<&str>) {
         let Some(connection) = &self.0 else { return };
         // Read the kernel's counters first, so that the bytes so far are priced by the old interface.
         connection.read_kernel();
-        connection.change(|state| {
-            state.is_metered = connection.meter.counts(interface.as_deref());
-            state.interface = interface;
-        });
+        let Connection { meter, opened_over, .. } = &**connection;
+        let is_metered = meter.counts(interface) || meter.counts(opened_over.as_deref());
+        connection.change(|state| state.is_metered = is_metered);
     }
 
     /// Sets how long sent bytes may stay unacknowledged before the kernel drops the connection.
@@ -209,6 +209,7 @@ struct Connection {
     /// count is an estimate.
     socket: Option<Socket>,
     peer: SocketAddr,
+    opened_over: Option<String>,
     /// Made at the first reading, when the socket has its own address.
     request: OnceLock<Option<SockDiagRequest>>,
     meter: ByteMeter,
@@ -220,7 +221,6 @@ struct Connection {
 struct State {
     tally: ConnectionTally,
     phase: Phase,
-    interface: Option<String>,
     is_metered: bool,
     /// The part of the tally that is in the meter.
     counted: WireBytes,
@@ -304,11 +304,15 @@ mod tests {
     use super::*;
 
     async fn pair(meter: &ByteMeter) -> (MeteredStream, TcpStream) {
+        pair_over(None, meter).await
+    }
+
+    async fn pair_over(interface: Option<&str>, meter: &ByteMeter) -> (MeteredStream, TcpStream) {
         crate::io::sock_diag::detect();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let socket = TcpSocket::new_v4().unwrap();
         let peer = listener.local_addr().unwrap();
-        let near = MeteredStream::connect(socket, peer, None, meter).await.unwrap();
+        let near = MeteredStream::connect(socket, peer, interface.map(str::to_owned), meter).await.unwrap();
         (near, listener.accept().await.unwrap().0)
     }
 
@@ -401,17 +405,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_bytes_on_a_metered_interface_count() {
+    async fn bytes_are_free_only_on_a_free_route_of_a_connection_that_was_opened_free() {
         let meter = ByteMeter::new(&["wlan0".to_owned()]);
-        let (mut near, mut far) = pair(&meter).await;
-        let mut sent = Vec::new();
-        for interface in [Some("wlan0"), Some("wwan0"), Some("wlan0"), None] {
-            near.handle().set_interface(interface.map(str::to_owned));
-            let before = meter.sum().sent;
-            converse(&mut near, &mut far).await;
-            sent.push(meter.sum().sent - before);
+        let (wifi, sim) = (Some("wlan0"), Some("wwan0"));
+        for opened_over in [wifi, sim, None] {
+            let (mut near, mut far) = pair_over(opened_over, &meter).await;
+            for route in [wifi, sim, wifi, None] {
+                near.handle().set_route(route);
+                let before = meter.sum().sent;
+                converse(&mut near, &mut far).await;
+                let sent = meter.sum().sent - before;
+                let is_right = if (opened_over, route) == (wifi, wifi) { sent == 0 } else { sent > 200 * 50 };
+                assert!(is_right, "{sent} bytes by {route:?}, opened over {opened_over:?}");
+            }
         }
-        assert!(sent[0] == 0 && sent[1] > 200 * 50 && sent[2] == 0 && sent[3] > 200 * 50, "{sent:?}");
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@ use crate::status::LinkState;
 
 // Following changes of the route.
 impl Link {
-    /// Sets the interface of a connection, before [`handle_connected`](Self::handle_connected).
+    /// Sets the interface over which a connection was opened, before [`handle_connected`](Self::handle_connected).
     pub fn set_interface(&mut self, interface: Option<String>) {
         self.network.set_interface(interface);
     }

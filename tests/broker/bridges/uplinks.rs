@@ -1,7 +1,8 @@
 //! A real gateway that follows its network, and knows the price of its interface.
 
 use std::env;
-use std::process::Command;
+use std::io::Read;
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
@@ -134,4 +135,101 @@ fn a_bridge_without_a_route_blames_its_own_network_and_connects_when_one_appears
     let _central = std::net::TcpListener::bind("0.0.0.0:1883").unwrap();
     ip("address add 127.0.9.1/32 dev lo");
     await_link(&gateway, "a login", |link| link["state"] == "handshake");
+}
+
+#[test]
+fn an_unmetered_interface_may_go_by_any_of_its_names() {
+    if !has_own_network("an_unmetered_interface_may_go_by_any_of_its_names") {
+        return;
+    }
+    ip("link set lo up");
+    ip("link add other type veth peer name other-end");
+    let long = "n".repeat(127);
+    ip(&format!("link property add dev lo altname second altname {long}"));
+    ip("link property add dev other altname foreign");
+
+    let upstream = Gateway::start();
+    let mut central = Login::fresh(Version::V5, "central").open(upstream.address()).unwrap();
+    central.subscribe("plant/#", 1).unwrap();
+    for (name, is_free) in [("second", true), (&long, true), ("foreign", false)] {
+        let budget = format!("budget = {{ bytes = \"1GB\", unmetered = [\"other\", \"{name}\"] }}");
+        let gateway = GatewayOptions::new().config(&bridge(&upstream, &budget)).start();
+        let mut device = Login::fresh(Version::V5, "device").open(gateway.address()).unwrap();
+        device.publish(&Message::new("plant/level", "x".repeat(100_000), 1)).unwrap();
+
+        let link = &await_link(&gateway, "the message has left", |link| link["acked"] == 1)["links"][0];
+        assert_eq!(link["unmetered"], is_free, "{link}");
+        assert_eq!(link["usage"]["period_bytes"] == 0, is_free, "{link}");
+        assert!(!gateway.log().contains("unmetered names"), "{}", gateway.log());
+    }
+}
+
+#[test]
+fn a_container_is_warned_that_its_own_interface_is_every_uplink() {
+    if !has_own_network("a_container_is_warned_that_its_own_interface_is_every_uplink") {
+        return;
+    }
+    ip("link set lo up");
+    ip("link add wlan0 type veth peer name wlan0-end");
+    // This shell holds the network of the host until its input ends.
+    let mut host = Command::new("unshare")
+        .args(["--net", "sh", "-c", "echo; read -r end"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    host.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    ip(&format!("link add eth0 type veth peer name docker0 netns {}", host.id()));
+
+    let upstream = Gateway::start();
+    let config = bridge(&upstream, "budget = { bytes = \"1GB\", unmetered = [\"eth0\", \"wlan0\"] }");
+    for (container, warnings) in [("oci", 1), ("", 0)] {
+        let gateway = GatewayOptions::new().config(&config).variable("container", container).start();
+        await_link(&gateway, "a connection", |link| link["state"] == "up");
+        let log = gateway.log();
+        assert_eq!(log.matches("is every uplink").count(), warnings, "{log}");
+        assert_eq!(log.matches("in this container eth0").count(), warnings, "{log}");
+    }
+    drop(host.stdin.take());
+    host.wait().unwrap();
+}
+
+#[test]
+fn a_pulled_cable_is_named_and_its_return_ends_the_pause() {
+    if !has_own_network("a_pulled_cable_is_named_and_its_return_ends_the_pause") {
+        return;
+    }
+    for line in [
+        "link set lo up",
+        "link add cable type veth peer name switch",
+        "link set cable up",
+        "address add 192.0.2.2/24 dev cable",
+        "route add default via 192.0.2.1",
+    ] {
+        ip(line);
+    }
+    let bridge = |name: &str, host: &str| {
+        format!(
+            "[[bridge]]\nname = \"{name}\"\nurl = \"mqtt://{host}\"\nclient_id = \"{name}\"\nconnect_timeout = \"1s\"\n\
+             backoff_min = \"10m\"\nbackoff_max = \"10m\"\n[[bridge.out]]\nfilter = \"{name}/#\"\n"
+        )
+    };
+    let config = bridge("address", "192.0.2.9") + &bridge("name", "central.invalid");
+    let gateway = GatewayOptions::new().config(&config).start();
+    let await_errors = |what: &str, names_the_cable: bool| {
+        gateway.await_status(what, |status| {
+            let fits = |link: &Value| {
+                link["error"]
+                    .as_str()
+                    .is_some_and(|it| it.contains("cable has no carrier") == names_the_cable)
+            };
+            status["links"].as_array()?.iter().all(fits).then_some(())
+        })
+    };
+    await_errors("failed attempts", true);
+    let health = gateway.get("/api/v1/overview").1;
+    assert!(health.contains("gateway's own network") && !health.contains("firewall"), "{health}");
+
+    ip("link set switch up");
+    await_errors("attempts over the cable", false);
 }

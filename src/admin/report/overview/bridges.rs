@@ -70,7 +70,7 @@ pub struct LinkView {
     pub url: String,
     /// The network interface by which the connection's packets leave. `None`: offline, or not known.
     pub interface: Option<String>,
-    /// Whether `interface` is one of `budget.unmetered`.
+    /// Whether `budget.unmetered` names both `interface` and the one over which the connection was opened.
     pub unmetered: bool,
     /// `connected`, or `away` while offline.
     pub state: String,

@@ -1,8 +1,12 @@
 //! What a change of the gateway's own network means for a link. Pure.
 //!
 //! A connection that has lost its address or its route is replaced at once if a new one would have a route, and is
-//! kept otherwise, since TCP survives a blinking Wi-Fi. One whose packets leave by another interface is pinged. A
-//! new route ends the pause between attempts, if the last one cost nothing or used another interface.
+//! kept otherwise, since TCP survives a blinking Wi-Fi. One whose packets leave by another interface is pinged, and
+//! so is one whose route returns, since a modem can get its old address behind a NAT that has forgotten it. A new
+//! route ends the pause between attempts, if the last one cost nothing or used another interface.
+//!
+//! A connection is free only if its route is unmetered, and so is the interface over which it was opened. It keeps
+//! the address of that interface, so the replies still arrive there.
 //!
 //! After a change the connection is *suspect* until the central broker is heard. Its end then says nothing about
 //! that broker, a message or the ping interval. [`RouteTestSchedule`] decides when a working connection is left for an
@@ -32,7 +36,7 @@ pub struct RouteInterfaces {
 /// What has happened to the open connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PathChange {
-    /// Its packets leave by this other interface, and may not arrive.
+    /// Its packets leave by this interface, after another one or none, and may not arrive.
     Diverted(String),
     /// It cannot work any more over this interface, and a new connection can.
     Lost(String),
@@ -45,6 +49,8 @@ pub(super) struct RouteTracker {
     routes: RouteInterfaces,
     is_open: bool,
     is_suspect: bool,
+    /// Whether the open connection was opened over an unmetered interface.
+    was_opened_free: bool,
     /// The interface that the latest attempt, or its connection, was last known to use.
     used: Option<String>,
     /// The metered bytes since the latest attempt began.
@@ -61,6 +67,7 @@ impl RouteTracker {
             routes: RouteInterfaces::default(),
             is_open: false,
             is_suspect: false,
+            was_opened_free: false,
             used: None,
             used_bytes: 0,
             has_new_route: false,
@@ -74,8 +81,9 @@ impl RouteTracker {
         self.has_new_route = false;
     }
 
-    /// Sets the interface of the connection that is about to be [open](Self::on_open).
+    /// Sets the interface over which the connection was opened, before [`on_open`](Self::on_open).
     pub(super) fn set_interface(&mut self, interface: Option<String>) {
+        self.was_opened_free = self.is_free(interface.as_deref());
         self.routes.current = interface;
     }
 
@@ -110,6 +118,7 @@ impl RouteTracker {
             let may_move = self.is_free(routes.next.as_deref()) && self.config.interface.is_none();
             self.move_test.on_route(may_move, now);
         }
+        let had_route = self.routes.current.is_some();
         self.routes = routes;
         if !self.is_open {
             if is_new_peer {
@@ -123,7 +132,7 @@ impl RouteTracker {
             self.used.clone_from(&self.routes.current);
             return None;
         };
-        if self.routes.current.as_ref() == Some(used) {
+        if had_route && self.routes.current.as_ref() == Some(used) {
             return None;
         }
         self.is_suspect = true;
@@ -168,7 +177,7 @@ impl RouteTracker {
     }
 
     pub(super) fn is_unmetered(&self) -> bool {
-        self.is_free(self.interface())
+        (self.was_opened_free || !self.is_open) && self.is_free(self.interface())
     }
 
     fn is_free(&self, interface: Option<&str>) -> bool {
@@ -197,7 +206,7 @@ impl RouteTracker {
         let interface = if self.is_open { self.routes.current.as_deref() } else { None };
         if snapshot.interface.as_deref() != interface {
             snapshot.interface = interface.map(str::to_owned);
-            snapshot.unmetered = self.is_free(interface);
         }
+        snapshot.unmetered = self.is_open && self.is_unmetered();
     }
 }

@@ -57,6 +57,13 @@ fn connected(config: LinkConfig, interface: Option<&str>) -> Link {
     link
 }
 
+/// A link that has connected over the Wi-Fi, and whose packets now leave by the SIM.
+fn diverted_to_sim(config: LinkConfig) -> Link {
+    let mut link = connected(config, WIFI);
+    change(&mut link, SIM, SIM, 0);
+    link
+}
+
 /// Ends the attempt that the link has asked for, after it has cost `sent` bytes.
 fn fail_attempt(link: &mut Link, cause: DisconnectCause, sent: u64, now: u64) {
     assert!(matches!(link.poll_transport(), Some(TransportCommand::Connect(_))));
@@ -104,8 +111,10 @@ fn lost_addresses_blame_neither_the_message_in_flight_nor_the_primary() {
 #[test]
 fn a_connection_without_any_route_is_kept_until_another_route_appears() {
     let mut link = connected(config(1, false), WIFI);
-    for (current, next) in [(None, None), (WIFI, WIFI), (WIFI, SIM), (None, None)] {
-        assert!(!change(&mut link, current, next, SECOND));
+    for (current, next, is_pinged) in
+        [(None, None, false), (WIFI, WIFI, true), (WIFI, SIM, false), (None, None, false)]
+    {
+        assert_eq!(change(&mut link, current, next, SECOND), is_pinged);
         assert_eq!((link.state(), link.poll_transport()), (LinkState::Up, None));
     }
     change(&mut link, None, SIM, SECOND);
@@ -138,8 +147,12 @@ fn idle_uplink() -> Uplink {
 }
 
 #[test]
-fn another_interface_or_a_retry_causes_a_ping_and_only_silence_a_reconnect() {
-    let causes: [fn(&mut Uplink); 2] = [
+fn another_interface_a_returned_route_or_a_retry_causes_a_ping_and_only_silence_a_reconnect() {
+    let causes: [fn(&mut Uplink); 3] = [
+        |uplink| {
+            uplink.handle_routes(routes(None, None), false, at(95 * SECOND));
+            uplink.handle_routes(routes(SIM, SIM), false, at(100 * SECOND));
+        },
         |uplink| uplink.handle_routes(routes(WIFI, WIFI), false, at(100 * SECOND)),
         |uplink| uplink.handle_retry(at(100 * SECOND)),
     ];
@@ -208,7 +221,7 @@ fn links_that_flap_for_a_day_do_not_spend_the_budget_on_attempts() {
 
 #[test]
 fn the_budget_holds_only_on_the_metered_interface() {
-    let mut link = connected(priced(1_000_000), SIM);
+    let mut link = diverted_to_sim(priced(1_000_000));
     picture(&mut link, 1, 500_000);
     assert_eq!(forward(&mut link, 0), b"");
     assert!(snapshot(&link, 0).usage.held().is_some());
@@ -221,6 +234,30 @@ fn the_budget_holds_only_on_the_metered_interface() {
     change(&mut link, Some("tun0"), Some("tun0"), 2 * SECOND);
     picture(&mut link, 2, 500_000);
     assert_eq!(forward(&mut link, 2 * SECOND), b"");
+}
+
+#[test]
+fn a_connection_that_was_opened_over_the_sim_stays_metered_until_the_link_has_moved() {
+    let mut link = connected(holding(), SIM);
+    let mut status = LinkSnapshot::default();
+    picture(&mut link, 1, 10);
+    assert!(change(&mut link, WIFI, WIFI, 0));
+    link.report(&mut status, at(0));
+    assert_eq!((status.interface.as_deref(), status.unmetered), (WIFI, false));
+    assert_eq!(forward(&mut link, 0), b"");
+
+    let now = 30 * SECOND;
+    assert_eq!(link.poll_route_test(at(now)), Some(0));
+    link.handle_route_test(None, at(now));
+    assert!(matches!(requests(&mut link, now)[..], [UpstreamRequest::Ping]));
+    link.handle_outcome(UpstreamOutcome::Alive, at(now));
+    assert!(matches!(requests(&mut link, now)[..], [UpstreamRequest::Goodbye { .. }]));
+    assert_eq!(link.poll_transport(), Some(TransportCommand::Leave));
+
+    connect_over(&mut link, WIFI, now);
+    link.report(&mut status, at(now));
+    assert_eq!((status.interface.as_deref(), status.unmetered), (WIFI, true));
+    assert_eq!(forward(&mut link, now), [1]);
 }
 
 #[test]
@@ -244,7 +281,8 @@ fn held_messages_let_others_pass_and_leave_in_order_with_those_that_were_in_flig
     assert_eq!(snapshot(&link, 2 * SECOND).usage.held(), None);
 
     picture(&mut link, 8, 10);
-    change(&mut link, WIFI, WIFI, 3 * SECOND);
+    change(&mut link, None, WIFI, 3 * SECOND);
+    connect_over(&mut link, WIFI, 3 * SECOND);
     assert_eq!(forward(&mut link, 3 * SECOND), [1, 2, 3, 4, 5, 6, 7, 8]);
 }
 
@@ -271,7 +309,7 @@ fn no_pack_of_held_messages_is_made() {
         receipts: false,
         ..PackConfig::default()
     });
-    let mut link = connected(LinkConfig { pack, ..holding() }, SIM);
+    let mut link = diverted_to_sim(LinkConfig { pack, ..holding() });
     picture(&mut link, 1, 10);
     assert_eq!((forward(&mut link, SECOND).len(), link.has_unsettled_before(at(SECOND).wall)), (0, false));
     change(&mut link, WIFI, WIFI, 2 * SECOND);
@@ -356,7 +394,7 @@ fn restarted(saved_usage: Option<Box<str>>, has_backlog: bool) -> Link {
 #[test]
 fn a_restart_resumes_a_hold_of_the_budget_only_while_it_lasts() {
     let is_held = |link: &Link| snapshot(link, 0).usage.held().is_some();
-    let mut link = connected(priced(1_000_000), SIM);
+    let mut link = diverted_to_sim(priced(1_000_000));
     link.handle_wire_bytes(WireBytes { sent: 1, received: 0 }, at(0));
     picture(&mut link, 1, 500_000);
     assert_eq!(forward(&mut link, 0), b"");

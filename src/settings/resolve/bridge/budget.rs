@@ -3,6 +3,8 @@
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::config::budget::BudgetConfig;
 use tidegate_bridge::io::diagnose::has_interface;
+use tidegate_bridge::io::leads_to_other_namespace;
+use tidegate_files::container::is_in_container;
 use tidegate_model::Priority;
 
 use super::tunnel::interface_mistake;
@@ -12,6 +14,8 @@ use crate::resolve::KeyCheck;
 
 /// The most names in `unmetered`.
 const UNMETERED_MAX: usize = 16;
+/// The longest alternative name of an interface, which `ip link` shows as `altname`.
+const ALTNAME_BYTES_MAX: usize = 127;
 
 /// Checks the table whose key path is `at`, and enters it in `link`.
 pub(super) fn apply(
@@ -32,7 +36,7 @@ pub(super) fn apply(
         return check.fail(&key, format!("expected at most {UNMETERED_MAX} interfaces, found {found}"));
     }
     for (index, name) in raw.unmetered.iter().enumerate() {
-        if let Some(what) = interface_mistake(name) {
+        if let Some(what) = interface_mistake(name, ALTNAME_BYTES_MAX) {
             return Err(check.origins.error_in_array(&key, index, what));
         }
     }
@@ -48,6 +52,12 @@ pub(super) fn add_warnings(link: &LinkConfig, warnings: &mut Vec<String>) {
         warnings.push(format!(
             "bridge \"{bridge}\": budget.unmetered names {name}, which this machine does not have now; `ip link` \
              lists its interfaces"
+        ));
+    }
+    for name in link.unmetered.iter().filter(|name| is_in_container() && leads_to_other_namespace(name)) {
+        warnings.push(format!(
+            "bridge \"{bridge}\": budget.unmetered names {name}, but in this container {name} is every uplink of \
+             the host, so a SIM counts as free too; use the host's network (network_mode: host), or remove the name"
         ));
     }
     if link.hold_low && link.out.iter().all(|rule| rule.priority != Priority::Low) {

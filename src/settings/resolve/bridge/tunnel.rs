@@ -72,16 +72,16 @@ pub(crate) fn interface(
     check: &KeyCheck<'_>,
 ) -> Result<Option<String>, SettingsError> {
     let Some(name) = &raw.interface else { return Ok(None) };
-    if let Some(what) = interface_mistake(name) {
+    if let Some(what) = interface_mistake(name, INTERFACE_BYTES_MAX) {
         return check.fail(&format!("{at}.interface"), what);
     }
     Ok(Some(name.clone()))
 }
 
 /// The message for the user, if no network interface can have this name.
-pub(super) fn interface_mistake(name: &str) -> Option<String> {
+pub(super) fn interface_mistake(name: &str, bytes_max: usize) -> Option<String> {
     let is_allowed = |c: char| c.is_ascii_graphic() && c != '/';
-    let is_name = (1..=INTERFACE_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed);
+    let is_name = (1..=bytes_max).contains(&name.len()) && name.chars().all(is_allowed);
     (!is_name).then(|| {
         format!("\"{name}\" is not a network interface name, such as \"wwan0\"; `ip link` lists them")
     })
