@@ -254,7 +254,8 @@ fn logins_on_a_unix_socket_keep_their_order_when_another_address_proves_their_pa
 #[test]
 fn each_rejection_costs_about_as_much_as_the_costliest_hash() {
     let costly = PasswordHash::create(b"right", &[3; SALT_BYTES]);
-    let mut text = format!("ann:{costly}\n");
+    let cheap = crate::password::NewPassword::generate([5; 16]).argon2_hash(&[3; SALT_BYTES]);
+    let mut text = format!("pump:{cheap}\nann:{costly}\n");
     for iterations in [101, 5_000, 17_000, 18_000, 30_000] {
         text += &format!("u{iterations}:$7${iterations}${}${}==\n", "A".repeat(16), "A".repeat(86));
     }

@@ -72,7 +72,7 @@ const OTHERS: &[CommandSpec] = &[
     reads("bridge where", &[FILE, OVERRIDES]),
     changes("cert server", &[FILE, "--dir --only --new-ca"]),
     changes("cert device", &[FILE, "--dir --output"]),
-    changes("passwd", &["--delete --batch --keep-blanks --scram --no-scram --iterations"]),
+    changes("passwd", &["--delete --generate --batch --keep-blanks --scram --no-scram --iterations"]),
     changes("import-mosquitto", &["--output --force --verbose"]),
     changes(
         "init",

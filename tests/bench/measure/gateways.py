@@ -3,6 +3,7 @@
 import hashlib
 import re
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from . import nats
@@ -38,14 +39,30 @@ def numbered_user(number: int) -> str:
     return f"{USER}-{number}"
 
 
+class GeneratedPassword(NamedTuple):
+    """A password of `passwd --generate`, and its hash."""
+
+    text: str
+    stored: str
+
+
+def generate_password(tidegate: Path) -> GeneratedPassword:
+    with TemporaryDirectory() as folder:
+        file = Path(folder, "passwords")
+        text = run(tidegate, "passwd", "--generate", file, USER).strip()
+        return GeneratedPassword(text, file.read_text().strip().partition(":")[2])
+
+
 class Passwords(NamedTuple):
-    """A password file with `USER`, and so many numbered users. All have `PASSWORD`."""
+    """A password file with `USER`, and so many numbered users. By default, all have `PASSWORD`."""
 
     numbered_users: int = 0
     # Even for tidegate, the system's `mosquitto_passwd` makes the hash.
     of_mosquitto: bool = False
     # tidegate makes the hash with `passwd --scram`.
     scram: bool = False
+    # The password of the numbered users.
+    generated: GeneratedPassword | None = None
 
     def write(self, file: Path, tidegate: Path | None) -> None:
         if tidegate and not self.of_mosquitto:
@@ -55,6 +72,8 @@ class Passwords(NamedTuple):
             run("mosquitto_passwd", "-c", "-b", file, USER, PASSWORD)
         lines = file.read_text().splitlines()
         stored = next(line.partition(":")[2] for line in lines if line.startswith(f"{USER}:"))
+        if self.generated:
+            stored = self.generated.stored
         lines += [f"{numbered_user(number)}:{stored}" for number in range(self.numbered_users)]
         file.write_text("\n".join([*lines, ""]))
 

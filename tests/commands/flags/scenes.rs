@@ -148,7 +148,11 @@ pub const SCENES: &[Scene] = &[
     (
         &["passwd users ann"],
         "echo one | tidegate passwd users ann >/dev/null; echo two | COMMAND FLAG; cat users",
-        &[("--delete", Appears("ann:!")), ("--scram", Appears("ann:$scram"))],
+        &[
+            ("--delete", Appears("ann:!")),
+            ("--scram", Appears("ann:$scram")),
+            ("--generate", Appears("$m=8,")),
+        ],
     ),
     (
         &["passwd users ann"],

@@ -33,6 +33,9 @@ fn each_device_gets_its_line_and_the_bridge_the_last_one() {
     assert_eq!(printed.matches("the password of user").count(), 1, "{printed}");
     let generated =
         printed.lines().find_map(|line| line.strip_prefix("the password of user fan is ")).unwrap();
+    let hashes = fs::read_to_string(folder.path().join("passwords")).unwrap();
+    let is_cheap = hashes.lines().map(|line| line.contains("$m=8,t=1,"));
+    assert!(is_cheap.eq([false, true, false]), "only the generated password has a cheap hash: {hashes}");
     let config = fs::read_to_string(folder.path().join("tidegate.toml")).unwrap();
     let gateway = GatewayOptions::new().config(&config).set("admin.http=off").start_in(folder);
     for (user, password) in [("pump", "first"), ("fan", generated), ("door", "third")] {

@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
+use tidegate_access::password::NewPassword;
 use tidegate_access::users::check_name;
 use tidegate_bridge::config::address::Address;
 use tidegate_bridge::config::budget::{BUDGET_BYTES, BudgetConfig};
@@ -51,9 +52,7 @@ pub struct DeviceSetup {
     /// The names in the server certificate; `None`: no TLS.
     pub tls_names: Option<Vec<String>>,
     /// Users and their passwords; at least one.
-    pub logins: Vec<(String, String)>,
-    /// The logins whose passwords were generated, and so must be printed.
-    pub generated: Vec<(String, String)>,
+    pub logins: Vec<(String, NewPassword)>,
     /// Whether an ACL is written, which gives each device its own user's topics.
     pub has_acl: bool,
 }
@@ -77,13 +76,18 @@ impl InitReplies {
 
 impl DeviceSetup {
     /// An empty password is replaced with a generated one.
-    fn add_login(&mut self, user: &str, mut password: String) -> anyhow::Result<()> {
-        if password.is_empty() {
-            password = passwd::new_password()?;
-            self.generated.push((user.to_owned(), password.clone()));
-        }
+    fn add_login(&mut self, user: &str, typed: String) -> anyhow::Result<()> {
+        let password = if typed.is_empty() { passwd::new_password()? } else { NewPassword::typed(typed) };
         self.logins.push((user.to_owned(), password));
         Ok(())
+    }
+
+    /// The users and passwords of the logins whose passwords were generated, and so must be printed.
+    pub fn generated(&self) -> Vec<(&str, &str)> {
+        self.logins
+            .iter()
+            .filter_map(|(user, password)| Some((&**user, password.generated_text()?)))
+            .collect()
     }
 }
 

@@ -88,9 +88,10 @@ impl InitSummary<'_> {
 
     fn for_devices(&self, devices: &DeviceSetup) -> String {
         let mut text = String::new();
-        if !devices.generated.is_empty() {
+        let generated = devices.generated();
+        if !generated.is_empty() {
             // Print each generated password on a line of this fixed form, which scripts parse.
-            for (user, password) in &devices.generated {
+            for (user, password) in generated {
                 text += &format!("the password of user {user} is {password}\n");
             }
             text += "  Write these passwords down now. They cannot be shown again.\n";
@@ -240,7 +241,10 @@ mod tests {
         let set = vec!["access.password_file=p".to_owned()];
         let loaded =
             SettingsArgs { listen: vec![url.into()], set, ..SettingsArgs::default() }.load().unwrap();
-        let devices = DeviceSetup { logins: vec![(user.into(), "secret".into())], ..DeviceSetup::default() };
+        let devices = DeviceSetup {
+            logins: vec![(user.into(), tidegate_access::password::NewPassword::typed("secret".into()))],
+            ..DeviceSetup::default()
+        };
         let replies = InitReplies { devices: Some(devices), ..InitReplies::default() };
         let folder = Path::new("/etc/tidegate");
         let settings = &loaded.settings;

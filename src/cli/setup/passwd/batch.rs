@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::io::Read;
 
 use anyhow::{Context, anyhow};
+use tidegate_access::password::NewPassword;
 use tidegate_access::users::check_name;
 use tidegate_files::text;
 use tidegate_settings::ACCESS_FILE_BYTES_MAX;
@@ -13,7 +14,7 @@ use super::check_password;
 #[derive(Debug, Default)]
 pub struct BatchLogins {
     /// Users and their passwords.
-    pub logins: Vec<(String, String)>,
+    pub logins: Vec<(String, NewPassword)>,
     /// The numbers of the lines whose password had blanks around it.
     pub trimmed: Vec<usize>,
 }
@@ -41,7 +42,7 @@ pub fn batch(input: impl Read, keep_blanks: bool) -> anyhow::Result<BatchLogins>
         if password != typed {
             batch.trimmed.push(number);
         }
-        batch.logins.push((user.to_owned(), password.to_owned()));
+        batch.logins.push((user.to_owned(), NewPassword::typed(password.to_owned())));
     }
     Ok(batch)
 }
@@ -58,7 +59,7 @@ mod tests {
     fn blanks_around_names_and_passwords_are_dropped_unless_they_are_wanted() {
         let text = "# devices\r\n ann : one \r\n \t\r\nbob:t w o\r\ncarl:three\u{a0}\t\r\n".as_bytes();
         let joined = |batch: &BatchLogins| -> Vec<String> {
-            batch.logins.iter().map(|(user, password)| format!("{user}:{password}")).collect()
+            batch.logins.iter().map(|(user, password)| format!("{user}:{}", password.text())).collect()
         };
         let trimmed = batch(text, false).unwrap();
         assert_eq!(joined(&trimmed), ["ann:one", "bob:t w o", "carl:three"]);

@@ -11,8 +11,8 @@ from typing import NamedTuple, TypeVar
 
 from .. import readings
 from ..central import Settings
-from ..devices import Client, Publishing
-from ..gateways import RECIPE_IN_FLIGHT, Gateway, Passwords, numbered_user
+from ..devices import PASSWORD, Client, Publishing
+from ..gateways import RECIPE_IN_FLIGHT, Gateway, Passwords, generate_password, numbered_user
 from ..jobs import Job
 from ..site import Site, open_site
 from ..system import sleep_until
@@ -88,8 +88,10 @@ def _ratio(value: float) -> str:
 
 def _logins(bench: Bench, runs: int) -> str:
     users = bench.size(500, quick=20)
+    generated = generate_password(bench.plain.program)
     gateways: dict[str, Gateway] = {
-        "tidegate, with its argon2id": bench.plain._replace(passwords=Passwords(users)),
+        "tidegate, with generated passwords": bench.plain._replace(passwords=Passwords(users, generated=generated)),
+        "tidegate, with typed passwords": bench.plain._replace(passwords=Passwords(users)),
         "tidegate, after `passwd --scram`": bench.plain._replace(passwords=Passwords(users, scram=True)),
         "tidegate, with Mosquitto's hash": bench.plain._replace(passwords=Passwords(users, of_mosquitto=True)),
         bench.mosquitto.title(): bench.mosquitto._replace(passwords=Passwords(users)),
@@ -177,8 +179,11 @@ def _drain(gateway: Gateway, backlog: int) -> Cost:
 
 
 def _login_seconds(gateway: Gateway, users: int) -> float:
+    generated = gateway.passwords and gateway.passwords.generated
+    password = generated.text if generated else PASSWORD
+
     def log_in(user: str) -> Client:
-        return Client(user, Publishing(user=user))
+        return Client(user, Publishing(user=user, password=password))
 
     with open_site(gateway, LTE), ThreadPoolExecutor(users) as threads:
         begun = time.monotonic()
