@@ -9,7 +9,6 @@ use super::world::World;
 use super::{FIXED, run_all};
 use crate::kit::mqtt::{self, Packet};
 use crate::kit::net::Socket;
-use crate::kit::net::interfaces::SIM;
 use crate::kit::scripted::Protocol;
 use crate::kit::{CheckResult, SECOND};
 
@@ -44,7 +43,7 @@ impl World {
             let Some(site) = self.setup.sites.iter().position(|site| site.host == host) else { continue };
             let length = bytes.len() as u64;
             let numbers = self.numbers_in(socket, bytes);
-            if self.net.interface_of(socket) == Some(SIM) {
+            if self.net.crosses_sim(socket) {
                 self.check_metered_send(site, &numbers, length)?;
             }
 

@@ -74,8 +74,31 @@ impl World {
                 let is_on_wifi = self.net.route_of(self.setup.sites[index].host) == Some(WIFI);
                 self.change_link(index, if is_on_wifi { SIM } else { WIFI }, random);
             }
+
+            // Draw from a stream of its own, so that the committed seeds keep their other faults.
+            let redials = &mut Random(random.0 ^ ((index as u64 + 1) << 32));
+            if redials.one_in(2 * links.changes_one_in) {
+                self.redial(index, redials.one_in(2));
+            }
         }
         Ok(())
+    }
+
+    /// The site loses its route, and gets it back with the same address.
+    fn redial(&mut self, index: usize, is_forgotten: bool) {
+        let host = self.setup.sites[index].host;
+        let Some(process) = &mut self.gateways[index].process else { return };
+        let now = process.now(&self.net);
+        for driver in &mut process.links {
+            driver.lose_routes(now);
+        }
+        if is_forgotten {
+            self.net.forget_connections(host);
+        }
+
+        let fate = if is_forgotten { "forgotten" } else { "kept" };
+        trace(self.net.now, "world", format_args!("{host} dials again, and its connections are {fate}"));
+        self.tally.count(format!("redials: connections {fate}"), 1);
     }
 
     fn change_link(&mut self, index: usize, interface: &'static str, random: &mut Random) {
@@ -163,6 +186,8 @@ fn a_site_with_two_links_loses_nothing_and_sends_no_held_message_over_its_sim() 
         "link changes: Follow",
         "link changes: AreDropped",
         "link changes: LoseAddress",
+        "redials: connections forgotten",
+        "redials: connections kept",
         "hold_low: seconds with held messages",
         "SIM: sends checked",
         "budget: holds messages",

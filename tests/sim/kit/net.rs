@@ -85,6 +85,8 @@ struct Connection {
     uplink: Option<Host>,
     /// The interface by which its packets leave that host, if that is known.
     interface: Option<&'static str>,
+    /// The interface whose address it has, and by which the replies arrive.
+    opened_over: Option<&'static str>,
     shape: Shape,
     open_at: u64,
     is_refused: bool,
@@ -169,6 +171,7 @@ impl Net {
             hosts: [from, to],
             uplink: uplink.map(|_| from),
             interface: uplink.and_then(|uplink| uplink.interface),
+            opened_over: uplink.and_then(|uplink| uplink.interface),
             shape,
             open_at,
             is_refused: failure.is_some()
@@ -194,7 +197,8 @@ impl Net {
         let connection = self.connections.get_mut(&socket.connection).unwrap();
         let Some(host) = connection.uplink else { return };
         let uplink = &self.uplinks[host];
-        let is_free = uplink.is_wifi_free && connection.interface == Some(interfaces::WIFI);
+        let is_free = uplink.is_wifi_free
+            && [connection.interface, connection.opened_over] == [Some(interfaces::WIFI); 2];
         let has_lost_address = uplink.interface.is_some() && connection.interface.is_none();
         if is_free || has_lost_address {
             return;

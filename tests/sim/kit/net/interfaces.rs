@@ -49,4 +49,19 @@ impl Net {
     pub fn interface_of(&self, socket: Socket) -> Option<&'static str> {
         self.connections.get(&socket.connection)?.interface
     }
+
+    /// The interface over which this connection was opened.
+    pub fn opened_over(&self, socket: Socket) -> Option<&'static str> {
+        self.connections.get(&socket.connection)?.opened_over
+    }
+
+    /// Whether the packets of this connection, or their replies, cross the SIM.
+    pub fn crosses_sim(&self, socket: Socket) -> bool {
+        self.interface_of(socket).is_some_and(|route| route == SIM || self.opened_over(socket) == Some(SIM))
+    }
+
+    /// The NAT in front of `host` forgets all connections, and drops their packets.
+    pub fn forget_connections(&mut self, host: Host) {
+        self.stall(NEVER, |one| one.uplink == Some(host));
+    }
 }
