@@ -96,6 +96,10 @@ fn a_password_that_is_set_on_the_page_counts_at_once_and_after_a_restart() {
     assert!(gets_in(&site, "valve", password) && gets_in(&site, "pump", "pump"));
     site.gateway.await_line(&[" INFO ", "ann has set the password of the user valve"]);
     assert_eq!(act(&site, "PUT /api/v1/users/pump", json!({ "password": "new" })).0, 200);
+    let hashes = std::fs::read_to_string(site.gateway.folder().join("data/passwords")).unwrap();
+    for line in ["valve:$argon2id$v=19$m=8,t=1,", "pump:$argon2id$v=19$m=7168,t=5,"] {
+        assert!(hashes.contains(line), "only a generated password has a cheap hash: {hashes}");
+    }
     assert_eq!(act(&site, "DELETE /api/v1/users/bob", json!({})).0, 200);
     assert_eq!(act(&site, "DELETE /api/v1/users/bob", json!({})).0, 404, "he is gone");
     for (name, password) in [("a:b", "x"), ("x", ""), ("x", "a\nb")] {
