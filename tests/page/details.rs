@@ -169,7 +169,12 @@ fn a_click_selects_exactly_a_command_with_its_name_as_text() {
     let Some(program) = chromium() else { return };
     let silent = vec![SilentDevice { client: "<b>it's  \"$x\" (1)".into(), for_s: 7200, every_s: 60 }];
     let disk_hangs_for = Some(Duration::from_secs(30));
-    let facts = OverviewFacts { silent, disk_hangs_for, has_reload_failed: true, ..OverviewFacts::default() };
+    let facts = OverviewFacts {
+        silent,
+        disk_hangs_for,
+        refused_file: Some(Default::default()),
+        ..OverviewFacts::default()
+    };
     let site = Site::start();
     *site.shown.lock().unwrap() = Overview::new(&Status::default(), &facts, &mut OverviewSampler::default());
 

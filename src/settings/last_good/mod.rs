@@ -90,7 +90,12 @@ impl LastGoodLoader<'_> {
             Err(rejection) => rejection,
         };
         match self.fall_back(last_good, &[]) {
-            Ok(accepted) => Ok(AcceptedConfig { rejection: Some(rejection), ..accepted }),
+            Ok(mut accepted) => {
+                // Name a refused password file or ACL too, which the mistake in the configuration has hidden.
+                let other = accepted.rejection.take().filter(|other| *other != rejection);
+                let rejection = other.into_iter().fold(rejection, SettingsError::followed_by);
+                Ok(AcceptedConfig { rejection: Some(rejection), ..accepted })
+            }
             Err(_) => Err(rejection),
         }
     }
@@ -173,9 +178,9 @@ impl LastGoodLoader<'_> {
 }
 
 impl AcceptedConfig {
-    /// Whether a file is refused, or a line of a password file is invalid.
-    pub fn has_mistake(&self) -> bool {
-        self.rejection.is_some() || !self.invalid_users.is_empty()
+    /// Why a file is refused, or else the first invalid line of a password file.
+    pub fn mistake(&self) -> Option<&SettingsError> {
+        self.rejection.as_ref().or(self.invalid_users.first())
     }
 
     /// Whether `file` is the one on disk.

@@ -93,6 +93,20 @@ fn after_a_power_cut_the_gateway_runs_despite_a_refused_file_of_any_kind_and_tel
 }
 
 #[test]
+fn a_mistake_in_the_configuration_hides_none_in_the_acl() {
+    let Site { mut gateway, .. } = start(place());
+    write(&gateway, "conf.d/new.toml", TYPO);
+    write(&gateway, "acl", "alow read #\n");
+    let reloaded = refused_reload(&gateway);
+    let logged = gateway.log_bytes();
+    cut_power(&mut gateway);
+
+    for said in [reloaded, gateway.log_from(logged), gateway.run(&["status"]).output] {
+        assert!(said.contains("new.toml:") && said.contains("acl:1"), "{said}");
+    }
+}
+
+#[test]
 fn after_a_clean_stop_each_new_mistake_fails_one_start() {
     let Site { mut gateway, .. } = start(place());
     for _ in 0..2 {
