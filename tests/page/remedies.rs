@@ -56,7 +56,8 @@ impl Site {
             assert!((0..2000).any(|_| !self.is_accepted(topic)), "the disk never fills");
             let shown = self.browser.value("document.querySelector('.headline')?.innerText ?? ''");
             let shown = shown.as_str().unwrap().to_owned();
-            if shown.contains("rejected") && shown.contains(cause) { Ok(shown) } else { Err(shown) }
+            let is_reported = shown.starts_with("The disk is") && shown.contains("are rejected");
+            if is_reported && shown.contains(cause) { Ok(shown) } else { Err(shown) }
         });
         let all = text(&mut self.browser) + &self.gateway.run(&["status", "--all"]).output;
         assert!(!all.contains("are dropped") && !all.contains("or dropped"), "{all}");
