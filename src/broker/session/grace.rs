@@ -10,10 +10,13 @@
 //! grace/ queue u32 BE -> seconds u8
 //! ```
 //!
-//! The row is written when the seconds rise, and deleted when the consumer is found stalled. So a consumer that keeps
-//! up is written once in its life. A queue without a row has no grace.
+//! The row is written when the seconds have risen, and deleted when the consumer is found stalled. So a consumer that
+//! keeps up is written once in its life. That write waits for the end of its connection, which is written anyway, or
+//! until a disk is half full. A queue without a row has no grace.
 //!
 //! Bound: one entry, and at most one row of [`RowSpace::Broker`], for each persistent queue of subscribers.
+
+use std::collections::BTreeSet;
 
 use hashbrown::HashMap;
 use tidegate_model::storage::RowSpace;
@@ -31,6 +34,8 @@ const ROW_PREFIX: &[u8] = b"grace/";
 #[derive(Debug, Default)]
 pub(crate) struct Graces {
     by_queue: HashMap<QueueId, Grace>,
+    /// The queues whose rows are yet to be written.
+    unstored: BTreeSet<QueueId>,
     /// When the disks were last checked. A grace ends only at a check.
     checked_at: Option<Mono>,
 }
@@ -43,7 +48,8 @@ struct Grace {
     is_connected: bool,
     /// Whether the consumer's last acknowledgement has emptied the queue, and it has not returned to a backlog since.
     keeps_up: bool,
-    stored_secs: u8,
+    /// The longest grace since the consumer was last stalled.
+    earned_secs: u8,
 }
 
 impl Graces {
@@ -63,17 +69,29 @@ impl Graces {
         if has_acknowledged {
             grace.keeps_up = queue.messages() == 0;
         }
-        let earned_millis = match (grace.keeps_up, has_acknowledged, is_connected) {
-            (true, true, _) | (true, _, false) => STALL_MILLIS,
-            (false, true, _) => now.millis_since(grace.connected_at).min(STALL_MILLIS),
-            (_, false, _) => return,
+        let earned_millis = if grace.keeps_up {
+            STALL_MILLIS
+        } else {
+            now.millis_since(grace.connected_at).min(STALL_MILLIS)
         };
-        grace.ends_at = grace.ends_at.max(now.plus_millis(earned_millis));
+        if has_acknowledged || (grace.keeps_up && !is_connected) {
+            grace.ends_at = grace.ends_at.max(now.plus_millis(earned_millis));
+            if earned_millis / 1000 > u64::from(grace.earned_secs) {
+                grace.earned_secs = (earned_millis / 1000) as u8;
+                self.unstored.insert(id);
+            }
+        }
 
-        let earned_secs = (earned_millis / 1000) as u8;
-        if earned_secs > grace.stored_secs {
-            grace.stored_secs = earned_secs;
-            journal.put(RowSpace::Broker, row_key(id), [earned_secs].into());
+        if !is_connected && self.unstored.remove(&id) {
+            grace.store(id, journal);
+        }
+    }
+
+    /// Writes the graces that have risen, because a disk is filling, and a power cut would otherwise lose them.
+    pub(crate) fn store_all(&mut self, journal: &mut Journal) {
+        for id in std::mem::take(&mut self.unstored) {
+            self.by_queue[&id].store(id, journal);
+            journal.split_point();
         }
     }
 
@@ -81,7 +99,7 @@ impl Graces {
     pub(crate) fn on_check(&mut self, now: Mono) {
         if self.checked_at.replace(now).is_none() {
             for grace in self.by_queue.values_mut() {
-                grace.ends_at = grace.ends_at.max(now.plus_millis(grace.stored_millis()));
+                grace.ends_at = grace.ends_at.max(now.plus_millis(grace.earned_millis()));
             }
         }
     }
@@ -97,7 +115,8 @@ impl Graces {
             && let Some(grace) = self.by_queue.get_mut(&id)
         {
             grace.keeps_up = false;
-            if std::mem::take(&mut grace.stored_secs) > 0 {
+            if std::mem::take(&mut grace.earned_secs) > 0 {
+                self.unstored.remove(&id);
                 journal.delete_leftover(RowSpace::Broker, row_key(id));
             }
         }
@@ -105,7 +124,8 @@ impl Graces {
 
     /// Forgets a queue that is removed.
     pub(crate) fn forget(&mut self, id: QueueId, journal: &mut Journal) {
-        if self.by_queue.remove(&id).is_some_and(|grace| grace.stored_secs > 0) {
+        if self.by_queue.remove(&id).is_some_and(|grace| grace.earned_secs > 0) {
+            self.unstored.remove(&id);
             journal.delete(RowSpace::Broker, row_key(id));
         }
     }
@@ -115,10 +135,10 @@ impl Graces {
         let Some(id) = key.strip_prefix(ROW_PREFIX).and_then(|id| id.try_into().ok()) else { return };
         let id = QueueId(u32::from_be_bytes(id));
         match value.first() {
-            Some(&stored_secs) if queues.by_id().contains_key(&id) => {
+            Some(&earned_secs) if queues.by_id().contains_key(&id) => {
                 let grace = self.by_queue.entry(id).or_default();
-                grace.stored_secs = stored_secs;
-                grace.keeps_up = grace.stored_millis() == STALL_MILLIS;
+                grace.earned_secs = earned_secs;
+                grace.keeps_up = grace.earned_millis() == STALL_MILLIS;
             }
             _ => journal.delete_leftover(RowSpace::Broker, key.into()),
         }
@@ -126,8 +146,12 @@ impl Graces {
 }
 
 impl Grace {
-    fn stored_millis(&self) -> u64 {
-        (u64::from(self.stored_secs) * 1000).min(STALL_MILLIS)
+    fn store(&self, id: QueueId, journal: &mut Journal) {
+        journal.put(RowSpace::Broker, row_key(id), [self.earned_secs].into());
+    }
+
+    fn earned_millis(&self) -> u64 {
+        (u64::from(self.earned_secs) * 1000).min(STALL_MILLIS)
     }
 }
 

@@ -84,11 +84,7 @@ struct Progress {
 }
 
 impl TrackedQueues {
-    pub(super) fn count(&self) -> usize {
-        self.all.len()
-    }
-
-    pub(super) fn keys(&self) -> impl Iterator<Item = QueueKey> {
+    pub(super) fn keys(&self) -> impl ExactSizeIterator<Item = QueueKey> {
         self.all.keys().copied()
     }
 

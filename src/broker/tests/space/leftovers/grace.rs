@@ -91,7 +91,7 @@ fn a_consumer_with_a_backlog_earns_a_second_for_each_second_of_connection() {
             site.publish("local", 200);
             let conn = site.take_one_after("display", connected_secs);
             if restarts {
-                site.rig.settle_store();
+                site.wait(1);
                 site.restart();
             } else {
                 site.rig.lose(conn);
@@ -152,6 +152,7 @@ fn a_session_that_was_stalled_stays_so_after_a_restart_of_the_gateway() {
 fn a_consumer_that_keeps_up_stores_its_grace_once() {
     let mut site = site_in_outage();
     let conn = site.catch_up("historian", "local");
+    site.wait(1);
     assert_eq!(site.grace_rows(), 1);
 
     // Remove the row behind the broker's back, so that another write would show.
@@ -170,9 +171,21 @@ fn a_consumer_that_keeps_up_stores_its_grace_once() {
 }
 
 #[test]
+fn on_a_disk_with_room_a_grace_is_stored_only_with_the_end_of_the_connection() {
+    let mut site = Site::new(BrokerConfig::default());
+    let conn = site.catch_up("historian", "local");
+    site.publish("up/good", 10);
+    site.wait(100);
+    assert_eq!(site.grace_rows(), 0);
+    site.rig.lose(conn);
+    assert_eq!(site.grace_rows(), 1);
+}
+
+#[test]
 fn the_row_of_a_grace_ends_with_its_session() {
     let mut site = site_in_outage();
     site.catch_up("historian", "local");
+    site.wait(1);
     let row = site.rig.store.applied.rows.iter().find(|((_, key), _)| key.starts_with(b"grace/"));
     let (key, value) = row.map(|(key, value)| (key.clone(), value.clone())).unwrap();
     site.rig.transient("historian");
