@@ -15,6 +15,7 @@ from .record import Record
 from .system import SCRATCH, NotMeasured, run
 from .table import Bench, Table
 from .tables import (
+    awake,
     card,
     drain,
     home,
@@ -34,6 +35,7 @@ TABLES: dict[str, Callable[[Bench], Table]] = {
     "home": home.measure,
     long_outage.NAME: long_outage.measure,
     "memory": memory.measure,
+    "awake": awake.measure,
     "drain": drain.measure,
     "speed": speed.measure,
     "traffic": traffic.measure,

@@ -12,6 +12,19 @@ SECTOR_BYTES = 512
 # From linux/ext4.h: stop the file system at once, and write neither data nor journal.
 EXT4_IOC_SHUTDOWN = 0x8004587D
 EXT4_GOING_FLAGS_NOLOGFLUSH = 2
+SLOW_SYNCS = """
+#include <sys/syscall.h>
+#include <unistd.h>
+int fsync(int file) { usleep(MICROS); return syscall(SYS_fsync, file); }
+int fdatasync(int file) { usleep(MICROS); return syscall(SYS_fdatasync, file); }
+"""
+
+
+def with_slow_syncs(folder: Path, millis: int) -> list[str]:
+    """The start of a command whose syncs take `millis` longer. The card itself is in memory, so its syncs take no time."""
+    library = folder / "slow-syncs.so"
+    run("cc", "-shared", "-fPIC", f"-DMICROS={millis * 1000}", "-x", "c", "-", "-o", library, stdin=SLOW_SYNCS)
+    return ["env", f"LD_PRELOAD={library}"]
 
 
 class Card:

@@ -116,6 +116,6 @@ def _transposed(head: list[str], rows: list[list[str]]) -> tuple[list[str], list
 def _headlines(tables: dict[str, Table], bench: Bench) -> str:
     """A row for each figure, and a column each for tidegate and Mosquitto."""
     own, peer = bench.plain.title(), bench.mosquitto.title()
-    names = ("power-cut", "card", "memory", "site", "speed")
+    names = ("power-cut", "card", "awake", "memory", "site", "speed")
     rows = [[heading, cells[own], cells[peer]] for name in names for heading, cells in tables[name].headlines]
     return markdown(["on a PC", own, peer], rows)

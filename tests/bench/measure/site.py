@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from . import nats
-from .card import Card
+from .card import Card, with_slow_syncs
 from .central import CA, Central, Settings
 from .dashboard import Dashboard
 from .devices import PORT, Publisher, Publishing, connect
@@ -23,7 +23,15 @@ class Site:
     """The calling thread ends up in the gateway's network. The uplink is down until `connect`."""
 
     def __init__(
-        self, gateway: Gateway, link: Link, settings: Settings, folder: Path, cleanup: ExitStack, *, lazytime: bool
+        self,
+        gateway: Gateway,
+        link: Link,
+        settings: Settings,
+        folder: Path,
+        cleanup: ExitStack,
+        *,
+        lazytime: bool,
+        sync_millis: int,
     ) -> None:
         self._folder = folder
         self._cleanup = cleanup
@@ -37,6 +45,7 @@ class Site:
         cleanup.callback(self.card.unmount)
         (folder / "gateway").mkdir()
         self.configured = gateway.configure(folder / "gateway", self.card.folder, CA)
+        self._wrapper = with_slow_syncs(folder, sync_millis) if sync_millis else []
         self.broker = self._start_broker()
         cleanup.callback(lambda: self.broker.kill())
         self._await_broker()
@@ -81,7 +90,7 @@ class Site:
             nats.create_leaf_stream()
 
     def _start_broker(self) -> Process:
-        return Process(self._folder / "gateway.log", *self.configured.command)
+        return Process(self._folder / "gateway.log", *self._wrapper, *self.configured.command)
 
 
 def _start_central(gateway: Gateway, settings: Settings, folder: Path, cleanup: ExitStack) -> Central | nats.Hub:
@@ -93,13 +102,13 @@ def _start_central(gateway: Gateway, settings: Settings, folder: Path, cleanup: 
 
 @contextmanager
 def open_site(
-    gateway: Gateway, link: Link, settings: Settings = Settings.RECIPE, *, lazytime: bool = False
+    gateway: Gateway, link: Link, settings: Settings = Settings.RECIPE, *, lazytime: bool = False, sync_millis: int = 0
 ) -> Iterator[Site]:
-    """`lazytime` is a mount option of the card. A failure is reported with the end of each log."""
+    """`lazytime` is a mount option of the card, and `sync_millis` is added to each sync. A failure is reported with the end of each log."""
     with ExitStack() as cleanup:
         folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)))
         try:
-            yield Site(gateway, link, settings, folder, cleanup, lazytime=lazytime)
+            yield Site(gateway, link, settings, folder, cleanup, lazytime=lazytime, sync_millis=sync_millis)
         except (NotMeasured, OSError) as error:
             logs = [
                 f"{log.stem}: {line}"
