@@ -24,7 +24,7 @@ use recipe::{Place, Recipe};
 use site::{Site, Uplink};
 
 /// The blocks that are left out: their page, a part of their text, and why.
-const LEFT_OUT: [(&str, &str, &str); 12] = [
+const LEFT_OUT: [(&str, &str, &str); 13] = [
     ("README.md", "gateway-data", "a whole file, for a checkout"),
     ("docs/configuration.md", "# The configuration of this gateway", "the generated file itself"),
     ("docs/work-queue.md", "[[listener]]", "it sets up a new machine, as `walkthroughs` does"),
@@ -33,6 +33,7 @@ const LEFT_OUT: [(&str, &str, &str); 12] = [
         "[[expect]]",
         "its states join the queue that is counted; see `walkthroughs`",
     ),
+    ("docs/battery-devices.md", "$queue/", "its commands join a named queue; see `walkthroughs`"),
     ("docs/unpacker.md", "", "the files of an unpacker, not of a site"),
     ("docs/cluster.md", "spread", "they need the clusters of the campaign `clusters`"),
     ("docs/central-brokers.md", "stomps://", "Mosquitto has no STOMP; see `interop/upstream/peers`"),

@@ -4,6 +4,7 @@
 //! Each has a network and processes of its own, and the files of two machines. There `broker.example.com` is
 //! 127.0.0.1. `walk.sh` runs the steps, and stands in for `sudo`, `apt` and `systemctl`.
 
+mod battery;
 mod how_to;
 mod site_changes;
 
@@ -22,8 +23,9 @@ const METERED_SITE: &str = "docs/metered-site.md";
 const WORK_QUEUE: &str = "docs/work-queue.md";
 const MOVE: &str = "docs/move-from-mosquitto.md";
 const RECORD: &str = "docs/complete-record.md";
+const BATTERY: &str = "docs/battery-devices.md";
 /// The pages that are run here.
-pub const PAGES: [&str; 5] = [TUTORIAL, METERED_SITE, WORK_QUEUE, MOVE, RECORD];
+pub const PAGES: [&str; 6] = [TUTORIAL, METERED_SITE, WORK_QUEUE, MOVE, RECORD, BATTERY];
 
 /// The lines of Debian's `mosquitto.conf`.
 const MOSQUITTO_CONF: &str = "\
