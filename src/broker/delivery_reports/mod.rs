@@ -158,7 +158,9 @@ impl DeliveryReports {
     /// full disk they cannot be, and commands go on.
     #[inline]
     pub(crate) fn is_behind(&self) -> bool {
-        self.bytes > MEMORY_BYTES_MAX - COMMAND_BYTES_MAX && self.retry_at.is_none()
+        self.bytes > MEMORY_BYTES_MAX - COMMAND_BYTES_MAX
+            && self.retry_at.is_none()
+            && !self.waiting.is_empty()
     }
 
     /// Reports the next copy that has expired. Returns its place, where it may stay queued for a while.

@@ -437,6 +437,10 @@ fn a_dead_device_loses_the_tracking_of_its_oldest_commands() {
     assert_eq!(untracked[..2], ["0 dead unconfirmed untracked", "1 dead unconfirmed untracked"]);
     assert_eq!(untracked.len() as u64 + rig.report_status().open, 200);
     assert_eq!(rig.report_status().lost, 0);
+
+    let memory_bytes = rig.report_status().memory_bytes;
+    rig.kill_and_restart(1);
+    assert_eq!(rig.report_status().memory_bytes, memory_bytes, "a start keeps the bound");
 }
 
 #[test]
