@@ -139,7 +139,7 @@ fn a_full_stop_in_a_name_does_not_end_the_headline() {
 #[test]
 fn a_session_with_little_of_the_disk_never_gets_the_command_that_deletes_it() {
     let small = StalledSession {
-        shell_word: Some("pump".into()),
+        remedy: "tidegate session end pump".into(),
         small_among: Some(30),
         ..StalledSession::default()
     };

@@ -19,8 +19,6 @@ const DOES_NOT_GIVE_WAY: &str = "Publishers of its topics are rejected when the 
 pub struct StalledSession {
     /// The session's name, sanitized for display.
     pub name: String,
-    /// The session's name, quoted for a shell; `None` for a shared subscription.
-    pub shell_word: Option<String>,
     /// Whether the session's client is connected.
     pub is_connected: bool,
     /// Messages in the session's queue.
@@ -33,8 +31,8 @@ pub struct StalledSession {
     pub publishers: PublisherImpact,
     /// The owners of the other queues that hold the same messages, as text for a person.
     pub shares_with: Option<String>,
-    /// The remedy for all those queues together.
-    pub shared_remedy: Option<Remedy>,
+    /// How to get rid of its backlog.
+    pub remedy: Remedy,
     /// Set if the session holds little of the disk, so that deleting it would not help: the number of all stalled
     /// sessions.
     pub small_among: Option<u64>,
@@ -73,9 +71,9 @@ impl StalledSession {
         let rank = if self.missed.is_some() { DataAtRisk } else { Unreliable };
         let remedy = match (self.small_among, self.missed) {
             (Some(_), _) => list,
-            (None, Some(_)) => self.remedy(),
-            (None, None) if self.gives_way => Remedy::from(GIVES_WAY).then(self.remedy()),
-            (None, None) => Remedy::from(DOES_NOT_GIVE_WAY).then(self.remedy()),
+            (None, Some(_)) => self.remedy.clone(),
+            (None, None) if self.gives_way => Remedy::from(GIVES_WAY).then(self.remedy.clone()),
+            (None, None) => Remedy::from(DOES_NOT_GIVE_WAY).then(self.remedy.clone()),
         };
         let mut diagnosis = Diagnosis::new("session_stalled", severity, rank, self.headline())
             .cause(self.cause())
@@ -100,10 +98,6 @@ impl StalledSession {
         let mut sentences = Vec::new();
         if self.small_among.is_some() {
             sentences.push("It holds little of the disk.".to_owned());
-        } else if self.shares_with.is_some() {
-            sentences.push(
-                "They are stored once, so deleting only some of these queues frees nothing.".to_owned(),
-            );
         }
 
         match self.missed {
@@ -121,22 +115,6 @@ impl StalledSession {
         };
         sentences.push(publishers.to_owned());
         sentences.join(" ")
-    }
-
-    fn remedy(&self) -> Remedy {
-        if let Some(remedy) = &self.shared_remedy {
-            return remedy.clone();
-        }
-        match &self.shell_word {
-            Some(word) if self.is_connected => {
-                Remedy::from("Restart that client.").run("For details", format!("tidegate why {word}"))
-            }
-            Some(word) => {
-                Remedy::new().run("If it will not reconnect", format!("tidegate session end {word}"))
-            }
-            None => Remedy::new()
-                .run("Start one of its subscribers, or delete their sessions", "tidegate session list"),
-        }
     }
 }
 
