@@ -35,7 +35,10 @@ echo '{in_rule}
 {reports}
 {inbox}' >>/etc/tidegate/tidegate.toml
 echo '{inbox_acl}' >>/etc/tidegate/acl
+{{
 {add_valve}
+}} >added
+echo "the password of user valve-1 is $(head -n 1 added)"
 ```
 ```sh
 {valve} -i valve-1 -c -t 'valve-1/commands/#' -E
