@@ -51,7 +51,7 @@ fn a_report_crosses_the_bridge_with_the_correlation_data_of_its_command() {
     let central = Gateway::start();
     let mut centre = subscriber(&central, "centre", "farm/reports/#", 1);
     let bridge = format!(
-        "[[bridge]]\nname = 'up'\nurl = 'mqtt://{}'\n[[bridge.out]]\nfilter = 'reports/#'\nremote_prefix = 'farm/'\n",
+        "[[bridge]]\nname = 'up'\nclient_id = 'farm'\nurl = 'mqtt://{}'\n[[bridge.out]]\nfilter = 'reports/#'\nremote_prefix = 'farm/'\n",
         central.address()
     );
     let site = GatewayOptions::new().config(&format!("{TABLE}{bridge}")).start();
@@ -158,7 +158,7 @@ fn a_client_may_publish_beside_the_topics_of_the_reports_but_not_to_them() {
 
 #[test]
 fn a_reload_applies_the_table_and_the_status_shows_its_figures() {
-    let gateway = GatewayOptions::new().config("").start();
+    let gateway = GatewayOptions::new().config("# defaults").start();
     let mut centre = subscriber(&gateway, "centre", "reports/#", 1);
     subscriber(&gateway, "valve", "valve/commands/#", 1).disconnect().unwrap();
     let worst_case = || gateway.status()["memory"]["worst_case_bytes"].as_u64().unwrap();
@@ -226,7 +226,7 @@ fn ten_thousand_open_commands_stay_within_the_memory_that_check_prints() {
         gateway.restart();
         ([running, gateway.peak_rss()], gateway)
     };
-    let (without, _) = peaks("");
+    let (without, _) = peaks("# defaults");
     let (with, gateway) = peaks(TABLE);
     await_figure(&gateway, "open", COMMANDS);
 
