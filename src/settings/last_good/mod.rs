@@ -85,6 +85,7 @@ impl LastGoodLoader<'_> {
     ) -> Result<AcceptedConfig, SettingsError> {
         let nothing = ConfigTexts::default();
         let reading = AccessReadOptions { before: &last_good.access, ..AccessReadOptions::new(&nothing) };
+        let is_config_refused = on_disk.is_err();
         let rejection = match on_disk.and_then(|loaded| self.read(loaded, reading)) {
             Ok(accepted) => return Ok(accepted),
             Err(rejection) => rejection,
@@ -92,7 +93,8 @@ impl LastGoodLoader<'_> {
         match self.fall_back(last_good, &[]) {
             Ok(mut accepted) => {
                 // Name a refused password file or ACL too, which the mistake in the configuration has hidden.
-                let other = accepted.rejection.take().filter(|other| *other != rejection);
+                let other =
+                    accepted.rejection.take().filter(|other| is_config_refused && *other != rejection);
                 let rejection = other.into_iter().fold(rejection, SettingsError::followed_by);
                 Ok(AcceptedConfig { rejection: Some(rejection), ..accepted })
             }
