@@ -42,6 +42,9 @@ pub fn all(folder: &Path) -> Vec<String> {
         "username",
         "password",
         "password_command",
+        "time_property",
+        "id_property",
+        "time_field",
     ];
     let rest = link
         .iter()
