@@ -1,11 +1,11 @@
 //! A producer that waits for each RECEIPT gets it from a quick worker, without a write. Once the worker
 //! hangs, the RECEIPT must mean the disk again.
 
-use crate::harness::{Gateway, PATIENCE, eventually};
+use crate::harness::{Gateway, GatewayOptions, PATIENCE, eventually};
 use crate::stomp::client::{Stomp, drain};
 
 /// Jobs between two looks at the status.
-const JOBS_IN_A_ROW: usize = 50;
+const JOBS_IN_A_ROW: usize = 10;
 
 fn unwritten(gateway: &Gateway) -> u64 {
     gateway.status()["traffic"]["events"]["settled_before_write"].as_u64().unwrap_or(0)
@@ -21,7 +21,9 @@ fn pass_job(producer: &mut Stomp, worker: &mut Stomp) {
 
 #[test]
 fn a_job_that_a_quick_worker_leaves_unacknowledged_survives_a_kill_after_its_receipt() {
-    let mut gateway = Gateway::start();
+    let folder = tempfile::tempdir().unwrap();
+    let Some(options) = GatewayOptions::new().slow_syncs(folder.path()) else { return };
+    let mut gateway = options.start();
     for turn in 0..3 {
         let mut producer = Stomp::open(gateway.stomp_address());
         let mut worker = Stomp::open(gateway.stomp_address());

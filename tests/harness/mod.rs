@@ -21,6 +21,7 @@ mod packet;
 mod pages;
 mod pki;
 mod ports;
+mod preload;
 mod proxy;
 pub mod strace;
 mod tunnel;

@@ -252,9 +252,6 @@ fn a_backlog_drains_while_local_clients_flood_other_topics() {
 /// that is linked dynamically.
 #[cfg(all(target_arch = "x86_64", target_env = "gnu"))]
 mod hanging_calls {
-    use std::path::Path;
-    use std::process::Command;
-
     use super::*;
     use crate::harness::needs;
 
@@ -292,30 +289,17 @@ mod hanging_calls {
         }
     "#;
 
-    fn compile(folder: &Path) -> Option<PathBuf> {
-        let compiler = needs::peer(|| needs::program("cc"))?;
-        let source = folder.join("hang.c");
-        let library = folder.join("hang.so");
-        fs::write(&source, LIBRARY).unwrap();
-        let mut command = Command::new(compiler);
-        let done =
-            command.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl").output().unwrap();
-        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-        Some(library)
-    }
-
     fn serves_while_hanging(call: &str) {
         let folder = tempfile::tempdir().unwrap();
-        let Some(library) = compile(folder.path()) else { return };
+        let Some(options) = GatewayOptions::new().preload(LIBRARY, folder.path()) else { return };
         let chosen = folder.path().join(call);
         fs::write(&chosen, "").unwrap();
 
         let mut central = Central::start();
-        let options = GatewayOptions::new().config(&central.secure_bridge("a"));
-        let options = options.variable("LD_PRELOAD", library.to_str().unwrap());
+        let options = options.config(&central.secure_bridge("a"));
         let gateway = options.variable("HANG_IN", folder.path().to_str().unwrap()).start();
         let maps = fs::read_to_string(format!("/proc/{}/maps", gateway.pid().as_raw_nonzero())).unwrap();
-        if !maps.contains("hang.so") {
+        if !maps.contains("preloaded.so") {
             return needs::lack("it needs a program that is linked dynamically");
         }
 
