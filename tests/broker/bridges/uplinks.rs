@@ -219,7 +219,7 @@ fn a_pulled_cable_is_named_and_its_return_ends_the_pause() {
     let await_errors = |what: &str, names_the_cable: bool| {
         gateway.await_status(what, |status| {
             let fits = |link: &Value| {
-                link["error"]
+                link["last_error"]
                     .as_str()
                     .is_some_and(|it| it.contains("cable has no carrier") == names_the_cable)
             };

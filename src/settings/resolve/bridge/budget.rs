@@ -2,8 +2,7 @@
 
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::config::budget::BudgetConfig;
-use tidegate_bridge::io::diagnose::has_interface;
-use tidegate_bridge::io::leads_to_other_namespace;
+use tidegate_bridge::io::diagnose::{has_interface, leads_to_other_namespace};
 use tidegate_files::container::is_in_container;
 use tidegate_model::Priority;
 
