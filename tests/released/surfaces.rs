@@ -54,7 +54,8 @@ const DOCUMENTS: [&str; 14] = [
 
 /// How the recorded lines begin that are gone or different on purpose, and why. What can break a script has its
 /// upgrade step in the changelog. The list is emptied when the next release is recorded.
-const INTENDED_BREAKS: &[(&str, &str)] = &[];
+const INTENDED_BREAKS: &[(&str, &str)] =
+    &[("field links[].subscribe_delay_ms ", "It was always null, because a bridge subscribes at once.")];
 
 /// All of it.
 pub struct Surface(BTreeSet<String>);
