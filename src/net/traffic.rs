@@ -1,9 +1,7 @@
 //! Counters of what passed the protocol adapters.
 
-use serde::{Deserialize, Serialize};
-
 /// Counts since the process started.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Bytes read from clients.
     pub bytes_in: u64,
@@ -32,7 +30,6 @@ pub struct Traffic {
     /// Connections whose packet was larger than allowed.
     pub packet_too_large: u64,
     /// Logins that were denied, as for missing or wrong credentials.
-    #[serde(default)]
     pub denied_logins: u64,
     /// Connections that did not log in in time.
     pub login_timeouts: u64,
@@ -41,12 +38,10 @@ pub struct Traffic {
     /// Messages that were not sent to a client because they exceed its Maximum Packet Size.
     pub oversized_for_client: u64,
     /// Messages and commits that had to wait for room.
-    #[serde(default)]
     pub waited_for_room: u64,
     /// Connections ended because partly received packets took too much memory.
     pub read_buffer_limit: u64,
     /// Large packets that had to wait for a reservation of read buffers.
-    #[serde(default)]
     pub large_packets_held_back: u64,
 }
 

@@ -14,7 +14,7 @@ const LINE: &str = concat!(
     ". Restart the gateway.\n"
 );
 
-/// A data folder with a gateway of version 0.0.7, which has only a status and an overview with these `links`.
+/// A data folder with a gateway of version 0.0.7, which has only a status and an overview, both with these `links`.
 fn other_gateway(links: serde_json::Value) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(folder.path().join("admin.sock")).unwrap();
@@ -23,7 +23,9 @@ fn other_gateway(links: serde_json::Value) -> TempDir {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
             let (code, body) = match head.first().and_then(|line| line.split([' ', '?']).nth(1)) {
-                Some("/status") => (200, json!({ "version": "0.0.7" })),
+                Some("/status") => {
+                    (200, json!({ "version": "0.0.7", "store": "in another form", "links": links }))
+                }
                 Some("/api/v1/overview") => {
                     (200, json!({ "gateway": { "version": "0.0.7" }, "links": links }))
                 }
@@ -61,6 +63,15 @@ fn a_request_that_fails_names_both_versions() {
         let done = ask(&folder, command);
         assert!(done.status.code() == Some(1) && done.output.ends_with(LINE), "{command}: {done:?}");
     }
+}
+
+#[test]
+fn a_bridge_test_sees_that_the_bridge_is_connected() {
+    let folder = other_gateway(json!([{ "name": "central", "state": "up" }]));
+    let bridge = "[[bridge]]\nname = 'central'\nurl = 'mqtt://127.0.0.1:1'\n[[bridge.out]]\nfilter = 'a/#'\n";
+    std::fs::write(folder.path().join("site.toml"), bridge).unwrap();
+    let done = ask(&folder, "bridge test --own-client-id --config site.toml");
+    assert!(!done.status.success() && done.output.contains("would disconnect bridge central"), "{done:?}");
 }
 
 #[test]

@@ -30,7 +30,6 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// A key as `tidegate open` gets it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct OneTimeLoginKey {
     /// The one-time login key: 64 hexadecimal digits.
     pub key: String,

@@ -5,7 +5,6 @@ use tidegate_model::text::remedy::{Remedy, RemedyStep};
 
 /// A client that was rejected, limited or disconnected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct RejectionView {
     /// The stable code of the cause, such as `wrong_password`.
     pub cause: String,

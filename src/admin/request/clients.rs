@@ -13,7 +13,6 @@ pub const CLIENTS_LISTED_MAX: usize = 1000;
 
 /// A client that has a session, or had one lately.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ClientSummary {
     /// Client identifier.
     pub client: String,
@@ -107,7 +106,6 @@ impl ClientSummary {
 
 /// The messages that are queued for a client or in flight to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ClientBacklog {
     /// Messages for this client alone: `waiting`, and those of topics with the durability `memory`.
     pub own: u64,
@@ -126,7 +124,6 @@ pub struct ClientBacklog {
 
 /// One connection of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ConnectionRecord {
     /// When the login was accepted, in milliseconds since 1970.
     pub connected: u64,
@@ -150,7 +147,6 @@ impl ConnectionRecord {
 
 /// The will of a client, without its payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct WillView {
     /// The topic name.
     pub topic: String,
@@ -166,7 +162,6 @@ pub struct WillView {
 
 /// A subscription of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Subscription {
     /// The topic filter as the client sent it. That of a named queue is `$queue/NAME`.
     pub filter: String,
@@ -179,7 +174,6 @@ pub struct Subscription {
 
 /// The queue that a subscription takes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct SubscribedQueue {
     /// The queue's name in the API.
     pub name: String,
@@ -191,7 +185,6 @@ pub struct SubscribedQueue {
 
 /// A STOMP transaction that has begun, and is not yet committed, prepared or aborted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct OpenTransaction {
     /// Messages that a commit will publish.
     pub publishes: u64,
@@ -201,7 +194,6 @@ pub struct OpenTransaction {
 
 /// A topic that a client has published to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct PublishedTopic {
     /// The topic name.
     pub topic: String,
@@ -216,7 +208,6 @@ pub struct PublishedTopic {
 
 /// All that is known of one client.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ClientDetails {
     /// The client's session, if it has one.
     pub client: Option<ClientSummary>,
@@ -257,7 +248,6 @@ pub struct ClientDetails {
 
 /// How many clients of a user or an address are in each state. Each counts once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ClientStates {
     /// Clients that a recent rejection keeps from connecting.
     pub rejected: u64,

@@ -33,7 +33,6 @@ pub struct WatchQuery {
 
 /// How many retained messages a filter matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct RetainedCount {
     /// Version of the interface.
     pub api: u32,
@@ -43,7 +42,6 @@ pub struct RetainedCount {
 
 /// The response to a request to delete the retained messages of a filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct RetainedDeleted {
     /// Version of the interface.
     pub api: u32,
@@ -57,7 +55,6 @@ pub struct RetainedDeleted {
 
 /// A retained message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct RetainedMessage {
     /// The topic name.
     pub topic: String,
@@ -82,7 +79,6 @@ pub struct RetainedMessage {
 
 /// Some retained messages, in the order of their topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct RetainedPage {
     /// Version of the interface.
     pub api: u32,
@@ -94,7 +90,6 @@ pub struct RetainedPage {
 
 /// The response to a request to resend retained messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct RetainedResend {
     /// Version of the interface.
     pub api: u32,
@@ -127,7 +122,6 @@ pub struct PublishBody {
 
 /// A message that was published during a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct WatchedMessage {
     /// When the message was published, in milliseconds since 1970.
     pub at: u64,
@@ -160,7 +154,6 @@ pub struct WatchUpdate {
 
 /// The traffic of one topic, or of all topics with the same first levels.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct TopicTraffic {
     /// A topic, or a filter for all topics with the same first levels.
     pub topic: String,
@@ -172,7 +165,6 @@ pub struct TopicTraffic {
 
 /// The response of `GET /api/v1/topics`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct TopicsResponse {
     /// Version of the interface.
     pub api: u32,

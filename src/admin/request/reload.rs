@@ -26,18 +26,14 @@ pub struct ReloadReport {
     /// Sections that have changed and take effect only after a restart.
     pub needs_restart: Vec<String>,
     /// The changed keys of those sections that need the restart, such as `queue.age_max`.
-    #[serde(default)]
     pub needs_restart_keys: Vec<String>,
     /// Warnings about the new configuration.
     pub warnings: Vec<String>,
     /// Bridges that were added, changed or removed.
-    #[serde(default)]
     pub bridges: Vec<BridgeChange>,
     /// Backlogs of removed bridges. They stay until an operator moves or deletes them.
-    #[serde(default)]
     pub waiting: Vec<RemovedBridgeBacklog>,
     /// Messages of removed `out` rules. They stay until the rule is back or an operator moves them.
-    #[serde(default)]
     pub unmatched: Vec<UnmatchedMessages>,
 }
 

@@ -25,7 +25,6 @@ const LINE_BYTES: usize = size_of::<LogLine>();
 
 /// A log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct LogLine {
     /// The line's number, counted from 1 at the start of the process.
     pub number: u64,
@@ -47,7 +46,6 @@ impl LogLine {
 
 /// The response of `GET /api/v1/log`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct LogResponse {
     /// Version of the interface.
     pub api: u32,

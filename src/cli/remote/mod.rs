@@ -24,14 +24,32 @@ pub(crate) mod watch;
 pub(crate) mod why;
 
 use anyhow::Context;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use tidegate_admin::client::{self, ClientError};
 use tidegate_admin::fleet::fit::omitted;
 use tidegate_model::rejections::text::grouped;
+use tidegate_model::status::LinkSnapshot;
 use tidegate_model::text::name;
+use tidegate_settings::Settings;
 
 /// Parses a JSON response of the admin interface.
 pub(crate) fn decode<T: DeserializeOwned>(body: &str) -> anyhow::Result<T> {
     serde_json::from_str(body).context("the gateway's response is not compatible with this version")
+}
+
+/// The links of the gateway that runs with `settings`; empty if none runs. The rest of its status is not read,
+/// because `check` and `bridge test` also run beside a gateway of another version.
+pub(crate) fn running_links(settings: &Settings) -> anyhow::Result<Vec<LinkSnapshot>> {
+    #[derive(Deserialize)]
+    struct Links {
+        links: Vec<LinkSnapshot>,
+    }
+
+    match client::get(&settings.admin.socket, "/status") {
+        Err(ClientError::NotRunning(_)) => Ok(Vec::new()),
+        response => Ok(decode::<Links>(&response?)?.links),
+    }
 }
 
 /// A line on what a remote gateway has cut from its response `body`. Empty if that is whole.

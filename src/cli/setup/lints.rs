@@ -5,16 +5,16 @@ mod certificate_files;
 
 use std::path::Path;
 
-use tidegate_admin::client;
 use tidegate_bridge::config::loops::loop_risk;
 use tidegate_bridge::config::rules::{local_filter, remote_filter};
 use tidegate_bridge::config::{LinkConfig, Rule, Secret};
 use tidegate_files::text;
 use tidegate_model::bridge::FLEET_PREFIX;
 use tidegate_model::delivery_report::{DeliveryReportRule, TOPIC_LEVELS};
-use tidegate_model::status::Status;
 use tidegate_model::{pack, topic};
 use tidegate_settings::{ACCESS_FILE_BYTES_MAX, Settings};
+
+use crate::remote::running_links;
 
 /// The most users whom the ACL skips that are named. Further ones are only counted.
 const SKIPPED_USERS_MAX: usize = 20;
@@ -158,9 +158,8 @@ fn lacks_receipts(link: &LinkConfig) -> bool {
 /// Whether the bridge's central broker is itself the unpacker. Only a running gateway knows that, from the
 /// response to its login, so the result is `false` if none runs.
 fn connects_to_unpacker(link: &LinkConfig, settings: &Settings) -> bool {
-    let Ok(body) = client::get(&settings.admin.socket, "/status") else { return false };
-    let Ok(status) = serde_json::from_str::<Status>(&body) else { return false };
-    let Some(running) = status.links.iter().find(|running| *running.name == *link.name) else { return false };
+    let links = running_links(settings).unwrap_or_default();
+    let Some(running) = links.iter().find(|running| *running.name == *link.name) else { return false };
     // Check that the connected URL is still configured: the file may name another central broker by now.
     let is_configured = |index| link.url(index).is_some_and(|url| url == running.address);
     let is_direct = running.progress.pack.as_ref().is_some_and(|pack| pack.direct == Some(true));

@@ -7,7 +7,6 @@ use crate::ConnId;
 
 /// Backlog and counters of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct QueueStatus {
     /// The queue's owner: a client identifier, or the name of a bridge or a shared subscription.
     pub name: String,
@@ -77,7 +76,6 @@ impl QueueStatus {
 
 /// Sums over all queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct QueueTotals {
     /// Number of queues.
     pub count: u64,

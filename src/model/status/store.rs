@@ -7,7 +7,6 @@ use crate::text::remedy::Remedy;
 
 /// The store's space, and its counters since it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct StoreStatus {
     /// Group commits.
     pub commits: u64,
@@ -103,7 +102,6 @@ impl BacklogSnapshot {
 
 /// What was lost to damage of the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct LossStatus {
     /// Messages that are lost.
     pub messages: u64,

@@ -22,7 +22,6 @@ const REMOTE_QUEUES_MAX: usize = 100;
 
 /// The longest queues of a gateway.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub(crate) struct QueueList {
     /// The longest first.
     pub queues: Vec<QueueView>,
