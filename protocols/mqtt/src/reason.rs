@@ -94,8 +94,6 @@ reason_codes! {
 impl ReasonCode {
     /// Value 0 in DISCONNECT.
     pub const NORMAL_DISCONNECTION: ReasonCode = ReasonCode::Success;
-    /// Value 0 in SUBACK.
-    pub const GRANTED_QOS_0: ReasonCode = ReasonCode::Success;
 
     /// The value on the wire.
     #[inline]

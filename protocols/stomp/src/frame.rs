@@ -96,16 +96,6 @@ impl<'a> Headers<'a> {
         self.iter().filter(|header| !is_control_header(&header.name))
     }
 
-    /// How many headers there are.
-    pub fn len(&self) -> usize {
-        self.raw().count()
-    }
-
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.lines.is_empty()
-    }
-
     fn raw(&self) -> impl Iterator<Item = (&'a str, &'a str)> + Clone + use<'a> {
         let syntax = self.syntax;
         self.lines.split_terminator('\n').map(move |line| syntax.split(syntax.strip(line)))
@@ -140,7 +130,7 @@ mod tests {
         assert_eq!(headers.get("foo").as_deref(), Some("World"));
         let values: Vec<_> = headers.iter().map(|header| header.value).collect();
         assert_eq!(values, ["World", "Hello"]);
-        assert_eq!(headers.len(), 2);
+        assert_eq!(headers.iter().count(), 2);
     }
 
     #[test]

@@ -92,12 +92,6 @@ impl<K: Key, V> Table<K, V> {
         self.slots.get_mut(key.index())
     }
 
-    /// Whether the key is in use.
-    #[inline]
-    pub fn contains(&self, key: K) -> bool {
-        self.slots.contains(key.index())
-    }
-
     /// The number of values.
     pub fn len(&self) -> usize {
         self.slots.len()

@@ -281,21 +281,6 @@ impl Connection {
         self.client_receive_maximum
     }
 
-    /// Largest packet in bytes that the client takes (MQTT 5.0, 3.1.2.11.4).
-    pub fn client_packet_bytes_max(&self) -> u32 {
-        self.client_packet_bytes_max
-    }
-
-    /// Whether CONNACK may hold Response Information (MQTT 5.0, 3.1.2.11.6).
-    pub fn wants_response_information(&self) -> bool {
-        self.response_information
-    }
-
-    /// Whether acknowledgements may hold reason strings and user properties (MQTT 5.0, 3.1.2.11.7).
-    pub fn wants_problem_information(&self) -> bool {
-        self.problem_information
-    }
-
     /// The violation for a client whose Maximum Packet Size is too small for a packet that it must get.
     pub fn packet_size_violation(&self) -> Violation {
         Violation::ClientPacketSize(self.client_packet_bytes_max)

@@ -18,7 +18,6 @@ pub struct FrameWriter<'o> {
     /// Length of the buffer before this frame.
     start: usize,
     ended: bool,
-    version: Version,
     command: Command,
     syntax: HeaderSyntax,
     /// The first `content-length`.
@@ -42,7 +41,7 @@ impl<'o> FrameWriter<'o> {
         out.extend_from_slice(command.as_str().as_bytes());
         out.push(b'\n');
         let syntax = HeaderSyntax::for_writing(version, command);
-        Ok(FrameWriter { out, start, ended: false, version, command, syntax, announced: None })
+        Ok(FrameWriter { out, start, ended: false, command, syntax, announced: None })
     }
 
     /// Writes a header, escaped as the version wants it. STOMP 1.0 has no escapes: there ends of lines, and
@@ -155,11 +154,6 @@ impl<'o> FrameWriter<'o> {
         self.out.push(END_OF_FRAME);
         self.ended = true;
         Ok(())
-    }
-
-    /// The version that the frame is written in.
-    pub const fn version(&self) -> Version {
-        self.version
     }
 }
 

@@ -35,8 +35,6 @@ pub struct Info {
     pub headers: bool,
     /// Whether the server requires TLS.
     pub tls_required: bool,
-    /// Whether the server requires credentials.
-    pub auth_required: bool,
 }
 
 /// The fields of a client's CONNECT. A field that is `None` is omitted.
