@@ -107,9 +107,7 @@ pub fn close_to_others(path: &Path) -> Option<String> {
 
 /// A path as one word of a shell command.
 pub fn shell_word(path: &Path) -> String {
-    let mut quoted = String::new();
-    word(&path.to_string_lossy(), "PATH", &mut quoted);
-    quoted
+    word(&path.to_string_lossy(), "PATH")
 }
 
 fn as_root(commands: &[String]) -> String {

@@ -261,8 +261,7 @@ pub fn details(snapshot: &GatewaySnapshot, subject: &str) -> DetailsSubject {
             _ => DetailsSubject::Queue(subject.to_owned()),
         },
         ViewEntries::Topics(_) => {
-            let mut word = String::new();
-            tidegate_model::rejections::text::word(subject, "FILTER", &mut word);
+            let word = tidegate_model::rejections::text::word(subject, "FILTER");
             let watch = Remedy::new().run("To see its messages", format!("tidegate watch {word}"));
             DetailsSubject::Known(snapshot.advice.remedy(&watch, 0))
         }

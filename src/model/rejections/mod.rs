@@ -485,14 +485,17 @@ impl RejectionEntry {
             "user" if self.hides_user() => out.push_str("of the name that it sends"),
             "user" => text::name(&self.user, out),
             "detail" => out.push_str(&self.detail()),
-            "client!" => text::word(&self.client, "CLIENT", out),
-            "user!" => text::word(&self.user, "USER", out),
+            "client!" => out.push_str(&text::word(&self.client, "CLIENT")),
+            "user!" => out.push_str(&text::word(&self.user, "USER")),
             "login!" if self.sent_user.is_empty() => out.push('-'),
-            "login!" => text::word(&self.user, "USER", out),
-            "topic!" => {
-                text::word(&plain(self.denied_topic().unwrap_or_default(), DETAIL_BYTES_MAX), "TOPIC", out)
+            "login!" => out.push_str(&text::word(&self.user, "USER")),
+            "topic!" => out.push_str(&text::word(
+                &plain(self.denied_topic().unwrap_or_default(), DETAIL_BYTES_MAX),
+                "TOPIC",
+            )),
+            "passwords!" => {
+                out.push_str(&text::word(self.files.passwords.as_deref().unwrap_or_default(), "FILE"))
             }
-            "passwords!" => text::word(self.files.passwords.as_deref().unwrap_or_default(), "FILE", out),
             "sign_again" => out.push_str(&signing::command(TlsSide::Client)),
             "acl" => match self.files.acl.as_deref() {
                 Some(path) => text::name(path, out),

@@ -62,14 +62,14 @@ pub(super) fn name(text: &str, out: &mut String) {
     }
 }
 
-/// Appends a name as one shell word. `unknown` replaces a name that is empty, truncated or sanitized, or
+/// A name as one shell word. `unknown` replaces a name that is empty, truncated or sanitized, or
 /// that could be taken for the start or the end of a command within a text.
-pub fn word(text: &str, unknown: &str, out: &mut String) {
+pub fn word(text: &str, unknown: &str) -> String {
     if text.is_empty() || text.contains(['…', '?']) || ["\\u{", ": ", ". "].iter().any(|it| text.contains(it))
     {
-        out.push_str(unknown);
+        unknown.to_owned()
     } else {
-        out.push_str(&crate::text::shell::quoted(text));
+        crate::text::shell::quoted(text)
     }
 }
 
@@ -102,11 +102,7 @@ mod tests {
 
     #[test]
     fn a_name_in_a_command_stays_one_word() {
-        let of = |text: &str| {
-            let mut out = String::new();
-            word(text, "USER", &mut out);
-            out
-        };
+        let of = |text| word(text, "USER");
         assert_eq!(of("ann"), "ann");
         assert_eq!(of("a; rm -r /"), "'a; rm -r /'");
         assert_eq!(of("it's"), r"'it'\''s'");

@@ -195,7 +195,5 @@ fn problems<'a>(problems: impl Iterator<Item = &'a Problem>, advice: &AdviceForm
 
 /// A name as one word of a command, or `placeholder` if it cannot be typed.
 fn argument(name: &str, placeholder: &str) -> String {
-    let mut out = String::new();
-    word(&shown(name), placeholder, &mut out);
-    out
+    word(&shown(name), placeholder)
 }

@@ -113,7 +113,7 @@ impl InitSummary<'_> {
         text += "  sudo tidegate init --unpacker";
         if let Some((parent, _)) = self.replies.name.rsplit_once('/') {
             text += " --name ";
-            word(&format!("{parent}/{}", unpacker::NAME), "NAME", &mut text);
+            text += &word(&format!("{parent}/{}", unpacker::NAME), "NAME");
         }
         text + "\n"
     }
@@ -219,17 +219,15 @@ fn test_publish_command(listener: &Listener, devices: &DeviceSetup, folder: &Pat
     }
     let user = &devices.logins.first()?.0;
     text += " -u ";
-    word(user, "USER", &mut text);
+    text += &word(user, "USER");
     text += " -P PASSWORD -q 1 -t ";
-    word(&if devices.has_acl { format!("{user}/test") } else { "test".to_owned() }, "TOPIC", &mut text);
+    text += &word(&if devices.has_acl { format!("{user}/test") } else { "test".to_owned() }, "TOPIC");
     Some(text + " -m hello\n")
 }
 
 /// A path as one word of a shell command.
 fn quoted(path: &Path) -> String {
-    let mut text = String::new();
-    word(&path.display().to_string(), "FILE", &mut text);
-    text
+    word(&path.display().to_string(), "FILE")
 }
 
 #[cfg(test)]
