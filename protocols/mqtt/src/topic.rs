@@ -1,44 +1,33 @@
 //! Syntax of topic names and topic filters (MQTT 5.0, 4.7 and 4.8.2).
 
-use core::fmt;
+use thiserror::Error;
 
 /// Longest topic name or filter in bytes `[MQTT-4.7.3-3]`.
 pub const TOPIC_BYTES_MAX: usize = 65_535;
 
 /// What is wrong with a topic name or a topic filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 pub enum TopicFault {
     /// It has no characters `[MQTT-4.7.3-1]`.
+    #[error("is empty")]
     Empty,
     /// It has more than [`TOPIC_BYTES_MAX`] bytes `[MQTT-4.7.3-3]`.
+    #[error("is longer than 65535 bytes")]
     TooLong,
     /// It holds U+0000 `[MQTT-4.7.3-2]`.
+    #[error("holds the character U+0000")]
     NulCharacter,
     /// A topic name holds `+` or `#` `[MQTT-3.3.2-2]`.
+    #[error("holds a wildcard, which only a filter may")]
     WildcardInName,
     /// `#` is not the last level of its own `[MQTT-4.7.1-1]`, or `+` shares a level `[MQTT-4.7.1-2]`.
+    #[error("has a wildcard that does not fill its level, or a '#' before its end")]
     MisplacedWildcard,
     /// `$share/` is not followed by a group without wildcards, `/` and a filter `[MQTT-4.8.2-1]`,
     /// `[MQTT-4.8.2-2]`.
+    #[error("is not of the form $share/<group>/<filter>")]
     SharedSubscription,
 }
-
-impl fmt::Display for TopicFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            TopicFault::Empty => "is empty",
-            TopicFault::TooLong => "is longer than 65535 bytes",
-            TopicFault::NulCharacter => "holds the character U+0000",
-            TopicFault::WildcardInName => "holds a wildcard, which only a filter may",
-            TopicFault::MisplacedWildcard => {
-                "has a wildcard that does not fill its level, or a '#' before its end"
-            }
-            TopicFault::SharedSubscription => "is not of the form $share/<group>/<filter>",
-        })
-    }
-}
-
-impl core::error::Error for TopicFault {}
 
 /// Checks a topic name: what a PUBLISH or a will may be sent to.
 #[inline]

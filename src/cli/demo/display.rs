@@ -6,11 +6,12 @@ use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use tidegate_admin::report::table::bytes;
+use tidegate_model::rejections::text::grouped;
 
 use super::DemoArgs;
 use super::checker::MessageCounts;
 use super::memory::PeakMemory;
-use super::picture::{ProgressPicture, SIZE_MIN, ScriptEvent, TerminalFeatures, number, painted};
+use super::picture::{ProgressPicture, SIZE_MIN, ScriptEvent, TerminalFeatures, painted};
 
 /// Time between two lines where there is no picture.
 const LINE_EVERY: Duration = Duration::from_secs(2);
@@ -179,15 +180,15 @@ fn summary(outcome: &DemoOutcome, style: TerminalFeatures) -> String {
     let MessageCounts { published, arrived, duplicates, out_of_order, .. } = outcome.tally;
     let twice = match duplicates {
         0 => "no duplicates".to_owned(),
-        some => format!("{} duplicates", number(some)),
+        some => format!("{} duplicates", grouped(some)),
     };
     format!(
         "{}\n  {} of {} messages arrived; {twice}, {} out of order.\n  At most {} waited. Allocated {}, RSS {}. Restart {}.\n{}",
         painted(verdict(outcome).trim_end(), outcome.is_success(), style),
-        number(arrived),
-        number(published),
-        number(out_of_order),
-        number(outcome.queued_max),
+        grouped(arrived),
+        grouped(published),
+        grouped(out_of_order),
+        grouped(outcome.queued_max),
         bytes(outcome.peak_memory.allocated_bytes),
         bytes(outcome.peak_memory.rss_bytes),
         seconds(outcome.restart),

@@ -6,6 +6,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use tidegate_model::rejections::text::grouped;
+
 use super::checker::MessageCounts;
 
 /// The most samples of the curve. At this count every second one is discarded.
@@ -41,7 +43,7 @@ pub enum ScriptEvent {
 impl ScriptEvent {
     /// What the demo says. `messages` is the number that the event is about.
     pub(crate) fn sentence(self, messages: u64) -> String {
-        let messages = number(messages);
+        let messages = grouped(messages);
         match self {
             Self::Cut => "The uplink is CUT. The gateway keeps what the devices send.".into(),
             Self::Killed => format!("The gateway is KILLED (kill -9) with {messages} acknowledged messages."),
@@ -83,19 +85,6 @@ pub struct ProgressPicture {
     pub waiting: Option<u64>,
     samples: Vec<(f64, Option<u64>)>,
     events: Vec<(f64, ScriptEvent, String)>,
-}
-
-/// Formats a number with thousands separators: `12,345`.
-pub fn number(value: u64) -> String {
-    let digits = value.to_string();
-    let mut text = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
 }
 
 impl ProgressPicture {
@@ -167,8 +156,8 @@ impl ProgressPicture {
             arrow(length)
         };
         let waiting =
-            self.waiting.map_or_else(|| "is down".to_owned(), |waiting| format!("{} wait", number(waiting)));
-        let sent = format!("  {} sent", number(self.tally.published));
+            self.waiting.map_or_else(|| "is down".to_owned(), |waiting| format!("{} wait", grouped(waiting)));
+        let sent = format!("  {} sent", grouped(self.tally.published));
         vec![
             format!(
                 "{devices}{} {} {} CENTRAL BROKER",
@@ -179,7 +168,7 @@ impl ProgressPicture {
             format!(
                 "{sent:<gateway_at$}{waiting:<0$}{1} arrived",
                 center_at - gateway_at,
-                number(self.tally.arrived)
+                grouped(self.tally.arrived)
             ),
         ]
     }
@@ -222,7 +211,7 @@ impl ProgressPicture {
     ) -> String {
         let label = match row {
             0 => "0".to_owned(),
-            row if row == ROWS - 1 => number(most),
+            row if row == ROWS - 1 => grouped(most),
             row if row == ROWS / 2 => "waiting".to_owned(),
             _ => String::new(),
         };
@@ -336,7 +325,7 @@ mod tests {
                         lines.join("\n")
                     );
                     assert!(lines.len() + 5 <= SIZE_MIN.1, "{}", lines.len());
-                    assert!(lines[1].contains(&format!("{} arrived", number(messages))), "{}", lines[1]);
+                    assert!(lines[1].contains(&format!("{} arrived", grouped(messages))), "{}", lines[1]);
                 }
             }
         }
@@ -379,10 +368,5 @@ mod tests {
         picture.waiting = None;
         picture.event(Duration::ZERO, ScriptEvent::Killed);
         assert!(path_lines(&picture).contains("X KILLED") && path_lines(&picture).contains("is down"));
-    }
-
-    #[test]
-    fn numbers_have_their_thousands_apart() {
-        assert_eq!([0, 999, 1000, 1_234_567].map(number), ["0", "999", "1,000", "1,234,567"]);
     }
 }

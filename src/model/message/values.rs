@@ -135,8 +135,8 @@ pub(crate) enum Number {
     Float(f64),
 }
 
-/// The truth value that a text names.
-pub(crate) fn parse_bool(text: &str) -> Option<bool> {
+/// The truth value that a text names, in any case: Python writes `False`.
+pub fn parse_bool(text: &str) -> Option<bool> {
     if text.eq_ignore_ascii_case("true") {
         Some(true)
     } else if text.eq_ignore_ascii_case("false") {

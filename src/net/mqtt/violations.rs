@@ -7,7 +7,7 @@ use tidegate_mqtt::connection::Violation;
 use tidegate_mqtt::error::{LimitExceeded, Malformed};
 use tidegate_mqtt::{DecodeError, Version};
 
-use super::malformed_topic;
+use super::{announced_topic, malformed_topic};
 use crate::adapter::Misbehavior;
 use crate::detect::wrong_port;
 
@@ -65,13 +65,7 @@ pub(super) fn add_malformed_topic(
 
 /// The topic of a PUBLISH whose end has not arrived.
 fn topic(input: &[u8]) -> Option<Box<str>> {
-    let (first, rest) = input.split_first()?;
-    let length = rest.iter().position(|byte| byte & 0x80 == 0)? + 1;
-    let rest = rest.get(length..)?;
-    let bytes = usize::from(u16::from_be_bytes([*rest.first()?, *rest.get(1)?]));
-    let topic = std::str::from_utf8(rest.get(2..2 + bytes)?).ok()?;
-    let is_publish = first >> 4 == 3;
-    (is_publish && !topic.is_empty()).then(|| plain(topic, TOPIC_BYTES_MAX))
+    announced_topic(input).filter(|topic| !topic.is_empty()).map(|topic| plain(topic, TOPIC_BYTES_MAX))
 }
 
 #[cfg(test)]

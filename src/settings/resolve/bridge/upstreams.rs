@@ -1,7 +1,7 @@
 //! Several central brokers that share the topics of one bridge: a link for each.
 
 use tidegate_bridge::config::address::Address;
-use tidegate_bridge::config::rules::{Mistake, remote_filters_overlap};
+use tidegate_bridge::config::rules::{Mistake, remote_filter, remote_filters_overlap};
 use tidegate_bridge::config::standbys::StandbyKind;
 use tidegate_bridge::config::{self, LinkConfig, Rule};
 use tidegate_model::bridge::placement::{KEY_LEVELS_MAX, KeyLevels, WEIGHT_MAX, backups};
@@ -189,14 +189,6 @@ pub fn add_warnings(links: &[LinkConfig], warnings: &mut Vec<String>) {
                 "everything of {filter} goes to one central broker, since its key is always the same"
             ));
         }
-    }
-}
-
-/// The filter of a rule's topics at the central brokers.
-fn remote_filter(rule: &Rule) -> String {
-    match &rule.remote_topic {
-        Some(template) => template.filter(),
-        None => format!("{}{}", rule.remote_prefix, rule.filter),
     }
 }
 
