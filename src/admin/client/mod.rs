@@ -72,28 +72,14 @@ pub fn delete(socket: &Path, path: &str) -> Result<String, ClientError> {
 }
 
 fn send(socket: &Path, method: &str, path: &str, body: &str) -> Result<String, ClientError> {
-    exchange(
-        connect(socket)?,
-        method,
-        path,
-        body,
-        UnixStream::set_read_timeout,
-        UnixStream::set_write_timeout,
-    )
+    exchange(connect(socket)?, method, path, body)
 }
 
-/// As [`get`], on a TCP address.
+/// As [`get`], on a TCP address. Reads, writes and timeouts are the same system calls for both kinds of socket.
 #[cfg(test)]
 pub(crate) fn get_tcp(address: std::net::SocketAddr, path: &str) -> Result<String, ClientError> {
-    use std::net::TcpStream;
-    exchange(
-        TcpStream::connect(address)?,
-        "GET",
-        path,
-        "",
-        TcpStream::set_read_timeout,
-        TcpStream::set_write_timeout,
-    )
+    let stream = std::os::fd::OwnedFd::from(std::net::TcpStream::connect(address)?);
+    exchange(stream.into(), "GET", path, "")
 }
 
 fn connect(socket: &Path) -> Result<UnixStream, ClientError> {
@@ -105,21 +91,12 @@ fn connect(socket: &Path) -> Result<UnixStream, ClientError> {
     })
 }
 
-type SetTimeout<S> = fn(&S, Option<Duration>) -> io::Result<()>;
-
-fn exchange<S: Read + Write>(
-    mut stream: S,
-    method: &str,
-    path: &str,
-    body: &str,
-    set_read_timeout: SetTimeout<S>,
-    set_write_timeout: SetTimeout<S>,
-) -> Result<String, ClientError> {
+fn exchange(mut stream: UnixStream, method: &str, path: &str, body: &str) -> Result<String, ClientError> {
     if !path.starts_with('/') || path.bytes().any(|byte| !byte.is_ascii_graphic()) {
         return Err(ClientError::BadResponse("the request path is invalid"));
     }
     let end = Instant::now() + Duration::from_millis(RESPONSE_MILLIS_MAX);
-    set_write_timeout(&stream, Some(Duration::from_millis(RESPONSE_MILLIS_MAX)))?;
+    stream.set_write_timeout(Some(Duration::from_millis(RESPONSE_MILLIS_MAX)))?;
     let length = match body.len() {
         0 => String::new(),
         length => format!("Content-Type: application/json\r\nContent-Length: {length}\r\n"),
@@ -129,7 +106,7 @@ fn exchange<S: Read + Write>(
     let mut chunk = [0; 16 << 10];
     loop {
         let left = end.checked_duration_since(Instant::now()).filter(|left| !left.is_zero());
-        set_read_timeout(&stream, Some(left.ok_or_else(|| io::Error::from(io::ErrorKind::TimedOut))?))?;
+        stream.set_read_timeout(Some(left.ok_or_else(|| io::Error::from(io::ErrorKind::TimedOut))?))?;
         match stream.read(&mut chunk) {
             Ok(0) => return parse(&response),
             Ok(count) => response.extend_from_slice(&chunk[..count]),
