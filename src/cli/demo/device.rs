@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::anyhow;
 use serde::{Deserialize, Serialize};
-use tidegate_mqtt::client::PacketIds;
 use tidegate_mqtt::packet::{Ack, Connect, Packet, Publish, Subscribe, SubscribeFilter, SubscribeOptions};
 use tidegate_mqtt::{
     DecodeLimits, DecodeOutcome, Encode, PacketId, PacketType, PublishHeader, Qos, ReasonCode, Version,
@@ -85,7 +84,7 @@ pub struct SimulatedDevice {
     index: usize,
     topic: String,
     checker: SharedChecker,
-    ids: PacketIds,
+    next_id: PacketId,
     waiting: VecDeque<u32>,
     in_flight: VecDeque<(PacketId, u32)>,
     accepted: bool,
@@ -99,7 +98,7 @@ impl SimulatedDevice {
             index,
             topic: format!("{TOPIC_PREFIX}{index}/reading"),
             checker,
-            ids: PacketIds::new(IN_FLIGHT_MAX),
+            next_id: PacketId::MIN,
             waiting: VecDeque::new(),
             in_flight: VecDeque::new(),
             accepted: false,
@@ -121,25 +120,29 @@ impl SimulatedDevice {
 
     fn on_puback(&mut self, id: PacketId) {
         // Look up the packet ID among the messages in flight. A PUBACK for any other ID is ignored.
-        if let Some(place) = self.in_flight.iter().position(|(in_flight, _)| *in_flight == id) {
-            if let Some((_, number)) = self.in_flight.remove(place) {
-                self.checker.lock().acknowledge(self.index, number);
-            }
-            self.ids.release(id);
+        if let Some(place) = self.in_flight.iter().position(|(in_flight, _)| *in_flight == id)
+            && let Some((_, number)) = self.in_flight.remove(place)
+        {
+            self.checker.lock().acknowledge(self.index, number);
         }
     }
 
     fn send_waiting(&mut self, out: &mut Vec<u8>) -> anyhow::Result<()> {
-        while self.accepted && !self.waiting.is_empty() {
-            let Some(id) = self.ids.allocate_message() else {
-                break;
-            };
-            if let Some(number) = self.waiting.pop_front() {
-                self.in_flight.push_back((id, number));
-                self.write_reading(id, number, false, out)?;
-            }
+        while self.may_send()
+            && let Some(number) = self.waiting.pop_front()
+        {
+            let id = self.next_id;
+            self.next_id = id.next();
+            self.in_flight.push_back((id, number));
+            self.write_reading(id, number, false, out)?;
         }
         Ok(())
+    }
+
+    fn may_send(&self) -> bool {
+        // Compare only the oldest ID in flight: IDs are counted up, so the next one reaches that first.
+        let is_id_free = self.in_flight.front().is_none_or(|(oldest, _)| *oldest != self.next_id);
+        self.accepted && self.in_flight.len() < usize::from(IN_FLIGHT_MAX) && is_id_free
     }
 
     fn write_reading(&self, id: PacketId, number: u32, dup: bool, out: &mut Vec<u8>) -> anyhow::Result<()> {
