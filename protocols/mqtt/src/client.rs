@@ -1,4 +1,4 @@
-//! A small client without IO, for tests and simulated devices: packet identifiers and the packets around
+//! A small client without IO, for tests and the load generator: packet identifiers and the packets around
 //! them.
 //!
 //! # Call order

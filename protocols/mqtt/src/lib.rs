@@ -9,9 +9,9 @@
 //! * [`property`]: the 27 properties of MQTT 5.0, a borrowed view of a property block and lists to encode.
 //! * [`codec`]: fixed-header peek with limits, decoder, encoder.
 //! * [`connection`]: the state machine of a server's end of a connection.
-//! * [`client`]: a small client, for tests and simulated devices.
+//! * `client`: a small client, with the feature `testing`.
 //! * [`summary`]: a packet as one line for a log.
-//! * [`fuzz`]: entry points for fuzzers.
+//! * `fuzz`: entry points for fuzzers, with the feature `testing`.
 //!
 //! ```
 //! use tidegate_mqtt::connection::Acceptance;
@@ -54,10 +54,12 @@
 
 extern crate alloc;
 
+#[cfg(feature = "testing")]
 pub mod client;
 pub mod codec;
 pub mod connection;
 pub mod error;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 mod id_table;
 pub mod limits;

@@ -8,9 +8,9 @@
 //! * [`frame`]: a frame and its headers as views of the input.
 //! * [`codec`]: decoder with limits that resumes where it has stopped, encoder.
 //! * [`connection`]: the state machine of a server's end of a connection.
-//! * [`client`]: a small client, for tests and simulated clients.
+//! * [`client`]: a small client, for the bridge and for tests.
 //! * [`summary`]: a frame as one line for a log.
-//! * [`fuzz`]: entry points for fuzzers.
+//! * `fuzz`: entry points for fuzzers, with the feature `testing`.
 //!
 //! ```
 //! use tidegate_stomp::connection::{Acceptance, ErrorText};
@@ -58,13 +58,16 @@ pub mod codec;
 pub mod connection;
 pub mod error;
 pub mod frame;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 pub mod limits;
 pub mod summary;
 mod syntax;
 pub mod types;
 
-pub use codec::{DecodeOutcome, Decoder, FrameWriter, decode, decode_next};
+pub use codec::{DecodeOutcome, Decoder, FrameWriter};
+#[cfg(feature = "testing")]
+pub use codec::{decode, decode_next};
 pub use connection::{Connection, Event, ReceiveOutcome, Violation};
 pub use error::{DecodeError, EncodeError};
 pub use frame::{Frame, Header, Headers};

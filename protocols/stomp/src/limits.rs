@@ -18,6 +18,7 @@ pub struct DecodeLimits {
     pub body_bytes_max: u32,
 }
 
+#[cfg(feature = "testing")]
 impl DecodeLimits {
     /// Nothing but what the types can hold.
     pub const UNBOUNDED: DecodeLimits = DecodeLimits {

@@ -41,6 +41,7 @@ pub enum PropertyContext {
     Auth = 1 << 13,
 }
 
+#[cfg(feature = "testing")]
 impl PropertyContext {
     /// All contexts.
     pub const ALL: [PropertyContext; 14] = [

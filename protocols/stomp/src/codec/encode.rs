@@ -1,6 +1,7 @@
 //! Frames to bytes.
 
 use crate::error::EncodeError;
+#[cfg(feature = "testing")]
 use crate::frame::{Frame, Header};
 use crate::syntax::{HeaderPart, HeaderSyntax};
 use crate::types::{Command, Version};
@@ -181,6 +182,7 @@ impl Write for Escaped<'_> {
     }
 }
 
+#[cfg(feature = "testing")]
 impl Frame<'_> {
     /// Appends the frame in its own version, its headers as they are.
     ///
