@@ -164,16 +164,6 @@ impl LinkStatus {
         self.lock().clone()
     }
 
-    /// The state of the link's connection.
-    pub fn state(&self) -> LinkState {
-        self.lock().state
-    }
-
-    /// Whether the link is connected and messages may flow.
-    pub fn is_up(&self) -> bool {
-        self.state() == LinkState::Up
-    }
-
     /// Changes the snapshot. Keep `change` short: readers wait for it.
     pub fn update(&self, change: impl FnOnce(&mut LinkSnapshot)) {
         change(&mut self.lock());

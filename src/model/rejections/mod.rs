@@ -187,7 +187,8 @@ impl RejectionLog {
     }
 
     /// Records `count` rejections of a client whose user name, if it has one, is known.
-    pub fn record_for_known_user(
+    #[cfg(test)]
+    fn record_for_known_user(
         &mut self,
         cause: RejectionCause,
         who: RejectedPeer<'_>,

@@ -405,7 +405,7 @@ async fn stopping_waits_for_acknowledgements_and_says_goodbye_on_both_sides() {
             assert_eq!(b.settled, [("out/0".to_owned(), true)]);
             assert_eq!(b.states, ["0", "1", "0"]);
         });
-        assert_eq!(link.status.state(), LinkState::Idle);
+        assert_eq!(link.status.snapshot().state, LinkState::Idle);
     }
 }
 
