@@ -1,8 +1,6 @@
 //! The queues of all kinds as people see them, for `queue list`, `queue show`, `top` and `why`.
 
 use serde::Deserialize;
-use tidegate_admin::Overview;
-use tidegate_admin::client::ClientError;
 use tidegate_admin::report::overview::{QueueKind, QueueView};
 use tidegate_admin::report::table::bytes;
 use tidegate_model::rejections::text::{grouped, plain};
@@ -27,8 +25,8 @@ pub(crate) struct QueueList {
     pub queues: Vec<QueueView>,
     /// The number of all queues.
     pub total: u64,
-    /// The number of all empty queues; `None`: not known.
-    empty: Option<u64>,
+    /// The number of all empty queues.
+    empty: u64,
 }
 
 /// Fetches at most `most` of the longest queues.
@@ -44,15 +42,7 @@ pub(crate) fn called(admin: &AdminClient, name: &str) -> anyhow::Result<Vec<Queu
 fn fetch(admin: &AdminClient, most: usize, condition: &str) -> anyhow::Result<QueueList> {
     let limit = if matches!(admin, AdminClient::Local(_)) { LOCAL_QUEUES_MAX } else { REMOTE_QUEUES_MAX };
     let limit = limit.min(most);
-    match admin.get(&format!("/api/v1/queues?merged=true&sort=messages&limit={limit}{condition}")) {
-        Ok(body) => decode(&body),
-        // Fall back to the overview's queues if the remote response is too large, as with very long names.
-        Err(ClientError::ErrorStatus { code: 413, .. }) => {
-            let overview: Overview = decode(&admin.get("/api/v1/overview?history=0")?)?;
-            Ok(QueueList { queues: overview.queues, total: overview.queues_total, empty: None })
-        }
-        Err(error) => Err(error.into()),
-    }
+    decode(&admin.get(&format!("/api/v1/queues?merged=true&sort=messages&limit={limit}{condition}"))?)
 }
 
 impl QueueList {
@@ -72,12 +62,8 @@ impl QueueList {
         ];
         let mut out = if rows.is_empty() { self.summary() } else { fitted(head, &rows, columns) };
 
-        let missing = match self.filled() {
-            Some(filled) => {
-                filled.saturating_sub(self.queues.iter().filter(|it| it.messages > 0).count() as u64)
-            }
-            None => self.total.saturating_sub(self.queues.len() as u64),
-        };
+        let listed = self.queues.iter().filter(|it| it.messages > 0).count() as u64;
+        let missing = self.filled().saturating_sub(listed);
         if missing > 0 {
             out += &format!("{} not listed.\n", counted(missing, "smaller queue is", "smaller queues are"));
         }
@@ -87,9 +73,8 @@ impl QueueList {
     /// How many queues hold messages, as a line.
     pub(super) fn summary(&self) -> String {
         match self.filled() {
-            Some(0) => "No queue holds messages.\n".to_owned(),
-            Some(filled) => format!("{} messages.\n", counted(filled, "queue holds", "queues hold")),
-            None => format!("The gateway has {}.\n", counted(self.total, "queue", "queues")),
+            0 => "No queue holds messages.\n".to_owned(),
+            filled => format!("{} messages.\n", counted(filled, "queue holds", "queues hold")),
         }
     }
 
@@ -98,7 +83,7 @@ impl QueueList {
         let filled = || self.queues.iter().filter(|queue| queue.messages > 0);
         let omitted = filled().filter(|queue| queue.queue_kind().is_of_subscribers());
         let count: u64 = omitted.map(|queue| queue.messages).sum();
-        let at_least = if self.filled() == Some(filled().count() as u64) { "" } else { "at least " };
+        let at_least = if self.filled() == filled().count() as u64 { "" } else { "at least " };
         (count > 0).then(|| {
             format!(
                 "In a pipe, this list omits sessions and shared subscriptions, which hold {at_least}{}.\n",
@@ -107,8 +92,8 @@ impl QueueList {
         })
     }
 
-    fn filled(&self) -> Option<u64> {
-        self.empty.map(|empty| self.total.saturating_sub(empty))
+    fn filled(&self) -> u64 {
+        self.total.saturating_sub(self.empty)
     }
 
     fn row(&self, queue: &QueueView) -> [String; 7] {
@@ -237,13 +222,13 @@ mod tests {
     #[test]
     fn a_list_that_is_cut_says_how_many_queues_are_missing() {
         let queues = vec![queue("a", "queue", 9), queue("$client/b", "client", 4)];
-        let table = QueueList { queues, total: 40, empty: Some(31) }.table(80);
+        let table = QueueList { queues, total: 40, empty: 31 }.table(80);
         assert!(table.ends_with("\n7 smaller queues are not listed.\n"), "{table}");
     }
 
     #[test]
     fn only_empty_sessions_are_no_list() {
-        let list = QueueList { queues: vec![queue("$client/b", "client", 0)], total: 1, empty: Some(1) };
+        let list = QueueList { queues: vec![queue("$client/b", "client", 0)], total: 1, empty: 1 };
         assert_eq!(list.table(80), "No queue holds messages.\n");
     }
 
