@@ -87,6 +87,8 @@ struct Connection {
     interface: Option<&'static str>,
     /// The interface whose address it has, and by which the replies arrive.
     opened_over: Option<&'static str>,
+    /// The carrier's NAT drops what the far end sends, before that crosses the uplink.
+    is_forgotten: bool,
     shape: Shape,
     open_at: u64,
     is_refused: bool,
@@ -172,6 +174,7 @@ impl Net {
             uplink: uplink.map(|_| from),
             interface: uplink.and_then(|uplink| uplink.interface),
             opened_over: uplink.and_then(|uplink| uplink.interface),
+            is_forgotten: false,
             shape,
             open_at,
             is_refused: failure.is_some()
@@ -200,7 +203,8 @@ impl Net {
         let is_free = uplink.is_wifi_free
             && [connection.interface, connection.opened_over] == [Some(interfaces::WIFI); 2];
         let has_lost_address = uplink.interface.is_some() && connection.interface.is_none();
-        if is_free || has_lost_address {
+        let ends_at_nat = connection.is_forgotten && socket.side == 1;
+        if is_free || has_lost_address || ends_at_nat {
             return;
         }
         connection.wire_bytes[socket.side] += from;

@@ -63,5 +63,8 @@ impl Net {
     /// The NAT in front of `host` forgets all connections, and drops their packets.
     pub fn forget_connections(&mut self, host: Host) {
         self.stall(NEVER, |one| one.uplink == Some(host));
+        for connection in self.connections.values_mut().filter(|one| one.uplink == Some(host)) {
+            connection.is_forgotten = true;
+        }
     }
 }
