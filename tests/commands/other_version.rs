@@ -69,8 +69,9 @@ fn a_request_that_fails_names_both_versions() {
 fn a_bridge_test_sees_that_the_bridge_is_connected() {
     let folder = other_gateway(json!([{ "name": "central", "state": "up" }]));
     let bridge = "[[bridge]]\nname = 'central'\nurl = 'mqtt://127.0.0.1:1'\n[[bridge.out]]\nfilter = 'a/#'\n";
-    std::fs::write(folder.path().join("site.toml"), bridge).unwrap();
-    let done = ask(&folder, "bridge test --own-client-id --config site.toml");
+    let config = folder.path().join("site.toml");
+    std::fs::write(&config, bridge).unwrap();
+    let done = ask(&folder, &format!("bridge test --own-client-id --config {}", config.display()));
     assert!(!done.status.success() && done.output.contains("would disconnect bridge central"), "{done:?}");
 }
 
