@@ -68,7 +68,7 @@ fn a_request_that_fails_names_both_versions() {
 #[test]
 fn a_bridge_test_sees_that_the_bridge_is_connected() {
     let folder = other_gateway(json!([{ "name": "central", "state": "up" }]));
-    let bridge = "[[bridge]]\nname = 'central'\nurl = 'mqtt://127.0.0.1:1'\n[[bridge.out]]\nfilter = 'a/#'\n";
+    let bridge = "[[bridge]]\nname = 'central'\nurl = 'mqtt://127.0.0.1:1'\nclient_id = 'g'\nout = [{ filter = 'a/#' }]\n";
     let config = folder.path().join("site.toml");
     std::fs::write(&config, bridge).unwrap();
     let done = ask(&folder, &format!("bridge test --own-client-id --config {}", config.display()));
