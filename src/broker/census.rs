@@ -36,7 +36,7 @@ impl Broker {
     /// Counts the clients. This visits every session.
     pub fn client_census(&self) -> ClientCensus {
         let mut census = ClientCensus::default();
-        for (_, session) in self.dispatcher.sessions.iter().filter(|(_, session)| is_of_client(session)) {
+        for (_, session) in self.view().sessions.iter().filter(|(_, session)| is_of_client(session)) {
             census.subscriptions += (session.subscriptions().len() + session.consumer_count()) as u64;
             match session.conn() {
                 None => census.offline += 1,
@@ -45,7 +45,7 @@ impl Broker {
             }
         }
 
-        let retained = &self.dispatcher.retained;
+        let retained = self.view().retained;
         census.retained = (retained.usage().messages - retained.sys_count()) as u64;
         census
     }
@@ -53,8 +53,7 @@ impl Broker {
     /// Whether the session `client_id` stands for a client that [`Self::client_census`] counts as connected
     /// or offline. So does a name without a session.
     pub fn is_client(&self, client_id: &str) -> bool {
-        let sessions = &self.dispatcher.sessions;
-        let Some(session) = sessions.of_client(client_id).map(|key| &sessions[key]) else { return true };
+        let Some(session) = self.view().session_of(client_id) else { return true };
         is_of_client(session) && !(session.is_durable_subscription() && session.conn().is_some())
     }
 
@@ -70,9 +69,9 @@ impl Broker {
     }
 
     fn owners(&self) -> impl Iterator<Item = OwnerQueues<'_>> {
-        self.dispatcher.queues.iter().filter_map(|(_, queue)| match queue.owner() {
+        self.view().queues.iter().filter_map(|(_, queue)| match queue.owner() {
             QueueOwner::Group(key) => {
-                (!is_memory_group(&self.dispatcher.groups[key])).then(|| OwnerQueues::from_slice(&[queue]))
+                (!is_memory_group(&self.view().groups[key])).then(|| OwnerQueues::from_slice(&[queue]))
             }
             QueueOwner::Session(key) => self.queues_of_owner(key),
         })
@@ -80,7 +79,7 @@ impl Broker {
 
     /// The queues of a client, or of all priorities of a link. `None`: another session stands for that link.
     fn queues_of_owner(&self, key: SessionKey) -> Option<OwnerQueues<'_>> {
-        let tables = self.dispatcher.session_queues();
+        let tables = self.view().session_queues();
         let Some((link, _)) = Priority::split(tables.session(key).client_id()) else {
             return Some(tables.of(key).collect());
         };
@@ -89,9 +88,9 @@ impl Broker {
     }
 
     fn backlog<'a>(&'a self, parts: &OwnerQueues<'a>) -> QueueFigures<'a> {
-        let mut queue = self.dispatcher.queue_figures(parts[0]);
+        let mut queue = self.view().queue_figures(parts[0]);
         for part in &parts[1..] {
-            queue.add(&self.dispatcher.queue_figures(part));
+            queue.add(&self.view().queue_figures(part));
         }
         if let Some((link, _)) = Priority::split(queue.name) {
             queue.name = link;
@@ -103,11 +102,11 @@ impl Broker {
             Some(_) => clients.connected += 1,
             None => clients.offline += 1,
         };
-        let sessions = &self.dispatcher.sessions;
+        let sessions = self.view().sessions;
         match parts[0].owner() {
             QueueOwner::Session(key) => count(&sessions[key]),
             QueueOwner::Group(key) => {
-                let group = &self.dispatcher.groups[key];
+                let group = &self.view().groups[key];
                 for member in group.members().iter().filter(|member| !member.browses()) {
                     count(&sessions[member.session]);
                 }

@@ -9,8 +9,8 @@ use tidegate_model::status::{BridgeStatus, LinkSnapshot, UpstreamsStatus};
 use tidegate_model::{ConnId, DeliveryOptions, DropCause, Message, Now, Outflow, SessionKey, Wall};
 
 use super::BridgeServices;
+use crate::Broker;
 use crate::placement::bridge_name;
-use crate::{Broker, SessionStatus};
 
 impl Broker {
     /// The state of the bridges that needs no queue.
@@ -31,15 +31,15 @@ impl Broker {
 
     /// All bridges by name, removed ones for which messages wait included.
     pub fn bridges(&self, now: Wall) -> impl Iterator<Item = BridgeStatus> {
-        let dispatcher = &self.dispatcher;
-        let tables = self.dispatcher.session_queues();
-        let ledgers = dispatcher.ledgers().sums(tables.queues, |queue| dispatcher.oldest_of(queue));
+        let view = self.view();
+        let tables = self.view().session_queues();
+        let ledgers = view.ledgers.sums(tables.queues, move |queue| view.oldest_of(queue));
         ledgers.map(move |ledger| {
-            let sessions = || dispatcher.ledgers().sessions(&ledger.bridge, tables.queues);
-            let jobs: Vec<_> = sessions().flat_map(|key| dispatcher.job_backlogs(key)).collect();
+            let sessions = || view.ledgers.sessions(&ledger.bridge, tables.queues);
+            let jobs: Vec<_> = sessions().flat_map(|key| view.job_backlogs(key)).collect();
             let oldest = jobs.iter().filter_map(|jobs| jobs.since).chain(ledger.waiting_since).min();
-            let filters = dispatcher.ledgers().filters(&ledger.bridge, tables);
-            let retained = dispatcher.retained.bridge_status(&ledger.bridge, now);
+            let filters = view.ledgers.filters(&ledger.bridge, tables);
+            let retained = view.retained.bridge_status(&ledger.bridge, now);
             BridgeStatus {
                 named_queues: filters.iter().filter_map(|filter| self.forwarded_queue(filter, now)).collect(),
                 filters,
@@ -58,44 +58,41 @@ impl Broker {
 
     /// The messages and jobs of a bridge's session that wait for an unmetered link, and for nothing else.
     fn awaiting_unmetered(&self, key: SessionKey) -> u64 {
-        if !self.dispatcher.sessions[key].awaits_unmetered() {
+        if !self.view().sessions[key].awaits_unmetered() {
             return 0;
         }
-        let queues = self.dispatcher.session_queues().of(key);
+        let queues = self.view().session_queues().of(key);
         let queued = queues.map(|queue| queue.messages_to_send().saturating_sub(queue.messages_postponed()));
-        let jobs = self.dispatcher.job_backlogs(key).map(|jobs| jobs.messages.saturating_sub(jobs.postponed));
+        let jobs = self.view().job_backlogs(key).map(|jobs| jobs.messages.saturating_sub(jobs.postponed));
         queued.chain(jobs).sum()
     }
 
     /// The named queue that an `out` rule with this local `filter` forwards, if any.
     fn forwarded_queue(&self, filter: &str, now: Wall) -> Option<ForwardedQueue> {
-        let dispatcher = &self.dispatcher;
-        let group = &dispatcher.groups[*dispatcher.groups.by_name().get(filter)?];
-        let queue = &dispatcher.queues[group.queue()];
+        let view = self.view();
+        let queue = &view.queues[view.group_named(filter)?.queue()];
         Some(ForwardedQueue {
             name: filter.to_owned(),
             messages: queue.messages(),
             bytes: queue.bytes(),
-            oldest_ms: dispatcher.oldest_of(queue).map(|since| self.calendar().age_millis(since, now)),
+            oldest_ms: view.oldest_of(queue).map(|since| self.calendar().age_millis(since, now)),
         })
     }
 
     /// Adds what waits for a link, jobs included, and corrects its dates for steps of the clock.
     pub fn link_status(&self, link: LinkSnapshot, now: Wall) -> LinkSnapshot {
         let name = format!("{BRIDGE_PREFIX}{}", link.name);
-        let dispatcher = &self.dispatcher;
+        let view = self.view();
         let mut link =
             LinkSnapshot { queue_messages: 0, queue_bytes: 0, held_messages: 0, held_bytes: 0, ..link };
         let mut oldest = None;
-        for key in dispatcher.sessions.all_of_link(&name) {
-            let own = dispatcher.session_queues().own(key);
-            let jobs = dispatcher.job_backlogs(key).map(|jobs| (jobs.messages, jobs.bytes, jobs.since));
-            for (messages, bytes, since) in
-                jobs.chain([(own.messages(), own.bytes(), dispatcher.oldest_of(own))])
-            {
+        for key in view.sessions.all_of_link(&name) {
+            let own = view.session_queues().own(key);
+            let jobs = view.job_backlogs(key).map(|jobs| (jobs.messages, jobs.bytes, jobs.since));
+            for (messages, bytes, since) in jobs.chain([(own.messages(), own.bytes(), view.oldest_of(own))]) {
                 link.queue_messages += messages;
                 link.queue_bytes += bytes;
-                if dispatcher.sessions[key].awaits_unmetered() {
+                if view.sessions[key].awaits_unmetered() {
                     link.held_messages += messages;
                     link.held_bytes += bytes;
                 }
@@ -115,19 +112,13 @@ impl Broker {
 
     /// The bridges whose topics are shared by several central brokers.
     pub(crate) fn sharded_bridges(&self) -> impl Iterator<Item = UpstreamsStatus> {
-        self.bridges.sharding.status(self.dispatcher.session_queues(), self.calendar())
+        self.bridges.sharding.status(self.view().session_queues(), self.calendar())
     }
 
     /// The central brokers of a bridge that need a link now, whether or not the configuration still lists
     /// them: topics belong to them, or messages wait for them.
     pub fn brokers_in_use(&self, bridge: &str) -> BTreeSet<Box<str>> {
-        self.bridges.sharding.brokers_in_use(bridge, self.dispatcher.session_queues())
-    }
-
-    /// All queues of the link whose own queue is called `link`.
-    pub fn queues_of_link(&self, link: &str) -> Vec<SessionStatus<'_>> {
-        let sessions = &self.dispatcher.sessions;
-        sessions.all_of_link(link).filter_map(|key| self.session(sessions[key].client_id())).collect()
+        self.bridges.sharding.brokers_in_use(bridge, self.view().session_queues())
     }
 
     /// Replaces one kind of saved state of a bridge that has a session. Without texts it is removed.

@@ -29,7 +29,7 @@ impl FirstJobWaits {
     /// Begins a wait if the session, which has just asked for jobs, lacks some that are on disk.
     pub(crate) fn begin(&mut self, dispatcher: &Dispatcher, key: SessionKey, now: Mono) {
         if let Some(conn) = dispatcher.sessions[key].conn()
-            && dispatcher.is_reading_first_jobs(key)
+            && dispatcher.view().is_reading_first_jobs(key)
             && self.0.iter().all(|wait| wait.conn != conn)
         {
             self.0.push(Wait { conn, until: now.plus_millis(READ_MILLIS_MAX), syncs: Vec::new() });
@@ -53,7 +53,7 @@ impl FirstJobWaits {
     pub(crate) fn poll(&mut self, dispatcher: &mut Dispatcher, now: Mono) {
         self.0.retain(|wait| {
             let Some(key) = dispatcher.sessions.of_conn(wait.conn) else { return false };
-            let goes_on = now < wait.until && dispatcher.is_reading_first_jobs(key);
+            let goes_on = now < wait.until && dispatcher.view().is_reading_first_jobs(key);
             if !goes_on {
                 for &tag in &wait.syncs {
                     send_synced(dispatcher, key, tag);

@@ -38,7 +38,7 @@ impl BridgeServices {
         let Some(target) = dead_letter_target(dispatcher, key, id) else {
             return self.remove_rejected(dispatcher, key, id, message, None, now);
         };
-        if dispatcher.misses_dead_letter(&target, message, RejectedBy::CentralBroker, now) {
+        if dispatcher.view().misses_dead_letter(&target, message, RejectedBy::CentralBroker, now) {
             dispatcher.queues[dispatcher.sessions[key].queue()]
                 .record_dropped_topic(Outflow::settled(false), message);
             return self.settle_rejected(dispatcher, key, id, Outflow::settled(false), now);
@@ -50,7 +50,7 @@ impl BridgeServices {
             id,
             place: place_of(&dispatcher.sessions[key], id),
             message: message.clone(),
-            displaces_leftovers: dispatcher.dead_letter_room(&target) != DeadLetterRoom::Taken,
+            displaces_leftovers: dispatcher.view().dead_letter_room(&target) != DeadLetterRoom::Taken,
             target,
         };
         dispatcher.waiting_rejections.push(rejected);
@@ -68,7 +68,7 @@ impl BridgeServices {
                 continue;
             }
 
-            if dispatcher.dead_letter_room(target) == DeadLetterRoom::Free {
+            if dispatcher.view().dead_letter_room(target) == DeadLetterRoom::Free {
                 dispatcher.waiting_rejections.on_room();
                 self.remove_rejected(dispatcher, key, id, message, Some(target), now);
                 if let Some((queue, _)) = place {
@@ -171,8 +171,10 @@ impl BridgeServices {
 /// The name of the queue that takes the dead letter of the delivery `id`. `None`: the message makes none.
 fn dead_letter_target(dispatcher: &Dispatcher, key: SessionKey, id: DeliveryId) -> Option<Box<str>> {
     if let Some(job) = dispatcher.job_in_flight(key, id) {
-        let group =
-            dispatcher.queues.group_of(job.queue).filter(|group| !dispatcher.is_dead_letter_queue(*group))?;
+        let group = dispatcher
+            .queues
+            .group_of(job.queue)
+            .filter(|group| !dispatcher.view().is_dead_letter_queue(*group))?;
         return dispatcher.groups[group].def()?.dead_letter.clone();
     }
 
@@ -188,8 +190,11 @@ fn place_of(session: &Session, id: DeliveryId) -> Option<(QueueRef, Seq)> {
 }
 
 fn warn_postponed(dispatcher: &mut Dispatcher, key: SessionKey, dead_letters: &str) {
-    let what =
-        if dispatcher.dead_letter_room(dead_letters) == DeadLetterRoom::Free { "queue" } else { "disk" };
+    let what = if dispatcher.view().dead_letter_room(dead_letters) == DeadLetterRoom::Free {
+        "queue"
+    } else {
+        "disk"
+    };
     dispatcher.record_any_rejection(key, dead_letters, |_| {
         let so = "messages that the central broker rejects stay in the bridge's queue";
         (RejectionCause::QueueFull, format!("{QUEUE_PREFIX}{dead_letters}: the {what} is full, so {so}"))
@@ -203,7 +208,7 @@ fn resume_jobs(dispatcher: &mut Dispatcher, now: Now) -> bool {
     for &key in &with_postponed {
         let group = &dispatcher.groups[key];
         let is_abandoned = group.bridges(&dispatcher.sessions).next().is_none();
-        let has_room = !dispatcher.is_dead_letter_queue(key)
+        let has_room = !dispatcher.view().is_dead_letter_queue(key)
             && has_room_for(dispatcher, group.name(), group.postponed_count());
         if has_room || is_abandoned {
             dispatcher.groups[key].resume_postponed();
@@ -223,11 +228,11 @@ fn has_room_for_postponed(dispatcher: &Dispatcher, key: SessionKey) -> bool {
 /// Whether there is room for so many dead letters of the queue with the topic `origin`.
 fn has_room_for(dispatcher: &Dispatcher, origin: &str, messages: u64) -> bool {
     let Some(name) = dispatcher.limits.queue_def(origin).dead_letter else { return true };
-    if dispatcher.dead_letter_room(&name) == DeadLetterRoom::Taken {
+    if dispatcher.view().dead_letter_room(&name) == DeadLetterRoom::Taken {
         return false;
     }
-    match dispatcher.dead_letter_queue(&name) {
+    match dispatcher.view().dead_letter_queue(&name) {
         Some(queue) => queue.has_much_room(messages),
-        None => dispatcher.may_have_another_queue(),
+        None => dispatcher.view().may_have_another_queue(),
     }
 }

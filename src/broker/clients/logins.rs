@@ -28,7 +28,7 @@ impl Broker {
 
     /// The current users and ACL.
     pub fn access(&self) -> &AccessRules {
-        self.dispatcher.access().rules()
+        self.dispatcher.view().access.rules()
     }
 
     /// Ends a connection whose login is no longer valid; `false` when it has ended already.
@@ -47,8 +47,7 @@ impl Broker {
 
     /// How the owner of a client's session has logged in. `None`: the client has no session.
     pub fn identity_of(&self, client_id: &str) -> Option<Identity> {
-        let sessions = &self.dispatcher.sessions;
-        sessions.of_client(client_id).map(|key| sessions[key].identity().cloned().unwrap_or_default())
+        Some(self.view().session_of(client_id)?.identity().cloned().unwrap_or_default())
     }
 
     /// The client identifier of a connection's session; `None`: it has none.
@@ -65,10 +64,9 @@ impl Broker {
 
     /// The rights of a client's session, or those that it would get. `None`: there are no rules.
     pub fn rights_of(&self, client_id: &str, user: Option<&str>) -> Option<Rights> {
-        let sessions = &self.dispatcher.sessions;
-        let of_session = sessions.of_client(client_id).and_then(|key| sessions[key].rights().cloned());
+        let of_session = self.view().session_of(client_id).and_then(|session| session.rights().cloned());
         let identity = Identity { user: user.map(Arc::from), ..Identity::default() };
-        of_session.or_else(|| self.dispatcher.access().rights_of(&identity, client_id))
+        of_session.or_else(|| self.dispatcher.view().access.rights_of(&identity, client_id))
     }
 
     /// The ACL rules that apply to a client, each with where it is written, and whether everything else is

@@ -104,12 +104,12 @@ impl Broker {
 
     /// When [`check_flow_control`](Self::check_flow_control) has to be called next.
     pub fn next_flow_control_check(&self) -> Option<Mono> {
-        self.dispatcher.flow().next_check()
+        self.dispatcher.view().flow.next_check()
     }
 
     /// A counter that changes whenever a publisher's wait for a consumer may be over or must be confirmed.
     pub fn flow_control_changes(&self) -> u64 {
-        self.dispatcher.flow().changes()
+        self.dispatcher.view().flow.changes()
     }
 
     /// Whether deliveries are in flight to the client.

@@ -104,7 +104,7 @@ impl ResolvedQueues {
 
     /// The number of selected messages that wait or are delayed. No unmatched message is ever in flight.
     pub(super) fn waiting(&self, dispatcher: &Dispatcher) -> u64 {
-        let in_flight = self.keys().map(|key| u64::from(dispatcher.in_flight_from(key)));
+        let in_flight = self.keys().map(|key| u64::from(dispatcher.view().in_flight_from(key)));
         self.messages(&dispatcher.queues) - if self.only_unmatched { 0 } else { in_flight.sum() }
     }
 

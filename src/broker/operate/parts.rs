@@ -126,8 +126,8 @@ impl PageReader {
 
 /// The first part of `range` of a queue in memory, with what is in flight.
 pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<Seq>) -> QueuePart {
-    let first = dispatcher.next_queued(key, range.start);
-    let queued = std::iter::successors(first, |last| dispatcher.next_queued(key, last.seq + 1));
+    let first = dispatcher.view().next_queued(key, range.start);
+    let queued = std::iter::successors(first, |last| dispatcher.view().next_queued(key, last.seq + 1));
     let mut entries: Vec<QueueEntry> = queued.take(PART_MESSAGES_MAX as usize).collect();
     let next = entries.last().map_or(range.end, |last| range.end.min(last.seq + 1));
 

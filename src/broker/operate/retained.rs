@@ -19,9 +19,9 @@ impl Broker {
         messages_max: usize,
         now: Now,
     ) -> Result<RetainedSlice, WatchError> {
-        let filter = message_filter(filter, &self.dispatcher.limits)?;
-        let mut slice = self.dispatcher.retained.matching_after(&filter, after, messages_max.max(1));
-        slice.messages.retain(|message| !message.is_expired(&self.dispatcher.calendar, now.wall));
+        let filter = message_filter(filter, self.view().limits)?;
+        let mut slice = self.view().retained.matching_after(&filter, after, messages_max.max(1));
+        slice.messages.retain(|message| !message.is_expired(self.view().calendar, now.wall));
         Ok(slice)
     }
 }

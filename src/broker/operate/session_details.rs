@@ -44,19 +44,19 @@ pub struct OpenTransactionStatus {
 impl Broker {
     /// What the session of a client subscribes to, and the named queues that it consumes.
     pub fn subscriptions_of(&self, client_id: &str) -> Vec<SubscriptionStatus<'_>> {
-        let Some(session) = self.session_of(client_id) else { return Vec::new() };
-        let dispatcher = &self.dispatcher;
+        let Some(session) = self.view().session_of(client_id) else { return Vec::new() };
+        let view = self.view();
         let mut in_flight_by_group = BTreeMap::<GroupKey, u64>::new();
-        for group in session.in_flight().iter().filter_map(|slot| dispatcher.queues.group_of(slot.queue)) {
+        for group in session.in_flight().iter().filter_map(|slot| view.queues.group_of(slot.queue)) {
             *in_flight_by_group.entry(group).or_default() += 1;
         }
 
         let source = |queue: QueueKey, in_flight: u64| {
-            let summary = dispatcher.queue_figures(&dispatcher.queues[queue]);
-            SourceQueue { kind: summary.kind, name: summary.name, in_flight }
+            let queue = &view.queues[queue];
+            SourceQueue { kind: view.owners().kind(queue), name: view.owners().name(queue), in_flight }
         };
         let of_group = |key: GroupKey| {
-            source(dispatcher.groups[key].queue(), in_flight_by_group.get(&key).copied().unwrap_or(0))
+            source(view.groups[key].queue(), in_flight_by_group.get(&key).copied().unwrap_or(0))
         };
         let durable = session
             .is_durable_subscription()
@@ -65,10 +65,10 @@ impl Broker {
         let subscriptions = session.subscriptions().iter().map(|(filter, subscription)| SubscriptionStatus {
             filter,
             qos: subscription.options.qos,
-            source: dispatcher.groups.by_name().get(&**filter).copied().map(&of_group).or(durable),
+            source: view.groups.by_name().get(&**filter).copied().map(&of_group).or(durable),
         });
         let consumers = session.consumed_groups().map(|key| SubscriptionStatus {
-            filter: dispatcher.groups[key].name(),
+            filter: view.groups[key].name(),
             qos: Qos::ExactlyOnce,
             source: Some(of_group(key)),
         });
@@ -77,22 +77,20 @@ impl Broker {
 
     /// The open transactions of a client, the oldest first.
     pub fn open_transactions_of(&self, client_id: &str) -> impl Iterator<Item = OpenTransactionStatus> {
-        let open = self.session_of(client_id).and_then(Session::transactions);
+        let open = self.view().session_of(client_id).and_then(Session::transactions);
         open.into_iter().flat_map(|open| open.values()).map(transaction_status)
     }
 
     /// The clients that take from the named queue or shared subscription `name`, once for each of their consumers.
     pub fn members_of(&self, name: &str) -> impl Iterator<Item = &str> {
-        let dispatcher = &self.dispatcher;
-        let group = dispatcher.groups.by_name().get(name).map(|key| &dispatcher.groups[*key]);
-        let members = group.into_iter().flat_map(|group| group.members()).filter(|member| !member.browses());
-        let sessions = members.map(|member| &dispatcher.sessions[member.session]);
+        let view = self.view();
+        let members = view
+            .group_named(name)
+            .into_iter()
+            .flat_map(|group| group.members())
+            .filter(|member| !member.browses());
+        let sessions = members.map(move |member| &view.sessions[member.session]);
         sessions.filter(|session| session.kind().is_client()).map(|session| &**session.client_id())
-    }
-
-    fn session_of(&self, client_id: &str) -> Option<&Session> {
-        let sessions = &self.dispatcher.sessions;
-        sessions.of_client(client_id).map(|key| &sessions[key])
     }
 }
 

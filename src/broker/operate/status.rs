@@ -1,14 +1,17 @@
 //! The broker's part of a status, and views of its queues and sessions for operators.
 
+use std::time::Duration;
+
 use tidegate_model::api::Will;
-use tidegate_model::status::QueueFigures;
 use tidegate_model::status::{
-    RetainedTotals, SessionCounts, Status, StoreCapacity, StoreStatus, UnpackStatus, WorkQueueCounters,
-    causes,
+    QueueFigures, RetainedTotals, SessionCounts, Status, StoreCapacity, StoreStatus, UnpackStatus,
+    WorkQueueCounters, causes,
 };
-use tidegate_model::{ConnId, Now, SessionExpiry, Wall};
+use tidegate_model::storage::footprint::{DiskShare, QueueCrowd};
+use tidegate_model::{ConnId, Mono, Now, SessionExpiry, Wall};
 
 use crate::Broker;
+use crate::DiskSpace;
 use crate::dispatch::classes::is_memory_group;
 use crate::dispatch::observe::stats::BrokerStats;
 use crate::session::Session;
@@ -111,34 +114,30 @@ pub struct SessionBacklog {
 impl Broker {
     /// The broker's counters since the start.
     pub fn stats(&self) -> &BrokerStats {
-        &self.dispatcher.stats
+        &self.view().stats
     }
 
     /// Computes the gauges. This visits every queue and session, so do not call it in each turn.
     pub fn gauges(&self) -> Gauges {
+        let view = self.view();
         Gauges {
-            connections: self.dispatcher.sessions.by_conn().len(),
-            sessions: self.dispatcher.sessions.len(),
-            sessions_offline: self
-                .dispatcher
-                .sessions
-                .iter()
-                .filter(|(_, session)| session.conn().is_none())
-                .count(),
-            subscriptions: self.dispatcher.subscriptions,
-            subscription_memory: self.dispatcher.subscription_memory(),
-            groups: self.dispatcher.groups.iter().filter(|(_, group)| !is_memory_group(group)).count(),
-            named_queues: self.dispatcher.groups.named_count() as usize,
+            connections: view.sessions.by_conn().len(),
+            sessions: view.sessions.len(),
+            sessions_offline: view.sessions.iter().filter(|(_, session)| session.conn().is_none()).count(),
+            subscriptions: view.subscriptions,
+            subscription_memory: view.pools.subscriptions.used() + view.router.cached().1,
+            groups: view.groups.iter().filter(|(_, group)| !is_memory_group(group)).count(),
+            named_queues: view.groups.named_count() as usize,
             transactions_open: self.open_transactions(),
             transactions_prepared: self.transactions.prepared_count(),
             transaction_memory: self.transactions.memory_bytes(),
             transaction_disk_bytes: self.transactions.disk_bytes(),
-            retained: self.dispatcher.retained.usage().messages,
-            retained_bytes: self.dispatcher.retained.usage().bytes,
-            queued: self.dispatcher.queues.iter().map(|(_, queue)| queue.messages()).sum(),
-            queued_bytes: self.dispatcher.queues.iter().map(|(_, queue)| queue.bytes()).sum(),
-            queue_memory: self.dispatcher.budget.used(),
-            waiting_for_store: self.dispatcher.journal.waiting(),
+            retained: view.retained.usage().messages,
+            retained_bytes: view.retained.usage().bytes,
+            queued: view.queues.iter().map(|(_, queue)| queue.messages()).sum(),
+            queued_bytes: view.queues.iter().map(|(_, queue)| queue.bytes()).sum(),
+            queue_memory: view.budget.used(),
+            waiting_for_store: view.journal.waiting(),
             wills: self.wills.count(),
             store_full: self.disk().is_full_for_backlogs(),
         }
@@ -146,12 +145,12 @@ impl Broker {
 
     /// The retained messages that count against `retained_messages_max`.
     pub fn counted_retained_messages(&self) -> u64 {
-        self.dispatcher.retained.usage().counted_messages as u64
+        self.view().retained.usage().counted_messages as u64
     }
 
     /// The bytes that count against `retained_bytes_max`.
     pub fn counted_retained_bytes(&self) -> u64 {
-        self.dispatcher.retained.usage().counted_bytes
+        self.view().retained.usage().counted_bytes
     }
 
     /// The broker's part of a status, without queues and bridges. `store` is the store's part.
@@ -189,7 +188,7 @@ impl Broker {
 
     /// [`unpack_stats`](Self::unpack_stats) with the sites that fail.
     pub fn unpack_status(&self, now: Now) -> Option<UnpackStatus> {
-        self.unpack.status(&self.dispatcher.limits, now.mono)
+        self.unpack.status(self.view().limits, now.mono)
     }
 
     fn with_room(&self, mut store: StoreStatus) -> StoreStatus {
@@ -213,18 +212,18 @@ impl Broker {
     }
 
     fn open_transactions(&self) -> usize {
-        let open = self.dispatcher.sessions.iter().filter_map(|(_, session)| session.transactions());
+        let open = self.view().sessions.iter().filter_map(|(_, session)| session.transactions());
         open.map(|own| own.len()).sum()
     }
 
     /// All queues.
     pub fn queues(&self) -> impl Iterator<Item = QueueFigures<'_>> {
-        self.dispatcher.queues.iter().map(|(_, queue)| self.dispatcher.queue_figures(queue))
+        self.view().queues.iter().map(|(_, queue)| self.view().queue_figures(queue))
     }
 
     /// The connection of a client, if it has one.
     pub fn connection_of(&self, client_id: &str) -> Option<ConnId> {
-        self.dispatcher.sessions[*self.dispatcher.sessions.by_client().get(client_id)?].conn()
+        self.view().session_of(client_id)?.conn()
     }
 
     /// Whether the client identifier is one that this broker makes up for clients without one.
@@ -236,14 +235,13 @@ impl Broker {
 
     /// The session of a client.
     pub fn session(&self, client_id: &str) -> Option<SessionStatus<'_>> {
-        let key = *self.dispatcher.sessions.by_client().get(client_id)?;
-        Some(self.session_status(&self.dispatcher.sessions[key]))
+        Some(self.session_status(self.view().session_of(client_id)?))
     }
 
     /// What is queued for the session of a client.
     pub fn session_backlog(&self, client_id: &str) -> Option<SessionBacklog> {
-        let key = self.dispatcher.sessions.of_client(client_id)?;
-        let tables = self.dispatcher.session_queues();
+        let key = self.view().sessions.of_client(client_id)?;
+        let tables = self.view().session_queues();
         let mut backlog = SessionBacklog::default();
         for queue in tables.of(key) {
             backlog.own += queue.messages();
@@ -272,11 +270,11 @@ impl Broker {
 
     /// All sessions.
     pub fn sessions(&self) -> impl Iterator<Item = SessionStatus<'_>> {
-        self.dispatcher.sessions.iter().map(|(_, session)| self.session_status(session))
+        self.view().sessions.iter().map(|(_, session)| self.session_status(session))
     }
 
     fn session_status<'a>(&self, session: &'a Session) -> SessionStatus<'a> {
-        let queue = &self.dispatcher.queues[session.queue()];
+        let queue = &self.view().queues[session.queue()];
         SessionStatus {
             client_id: session.client_id(),
             conn: session.conn(),
@@ -290,10 +288,41 @@ impl Broker {
             dropped_qos0: session.dropped_qos0(),
             queued: queue.messages(),
             queued_bytes: queue.bytes(),
-            waiting_since: self.dispatcher.oldest_of(queue),
+            waiting_since: self.view().oldest_of(queue),
             user: session.user().map(|user| &**user),
             congested: session.is_congested(),
             published_qos: session.counted_qos(),
         }
+    }
+
+    /// How full the disks are.
+    pub fn disk(&self) -> &DiskSpace {
+        self.view().disk
+    }
+
+    /// The many small backlogs that fill the store's own file together, if it has no larger one.
+    pub fn disk_crowd(&self) -> Option<QueueCrowd> {
+        self.disk().largest_crowd(self.view().queues, self.view().owners())
+    }
+
+    /// The queues that count on a filling disk, each with its part in it.
+    pub fn disk_shares(&self, now: Mono) -> impl Iterator<Item = (QueueFigures<'_>, DiskShare)> {
+        let view = self.view();
+        self.disk().shares(view.queues, view.owners()).map(move |(key, share)| {
+            let share = DiskShare { rejects_publishers: view.rejects_for_disk(key, now), ..share };
+            (view.queue_figures(&view.queues[key]), share)
+        })
+    }
+
+    /// The largest queue that keeps rejecting messages while nobody takes one from it.
+    pub fn blocked_queue(&self, now: Now) -> Option<QueueFigures<'_>> {
+        let largest = self.view().blocked_queues(now.mono).max_by_key(|queue| queue.bytes());
+        largest.map(|queue| self.view().queue_figures(queue))
+    }
+
+    /// A queue that delivers nothing because unacknowledged messages fill the memory, and for how long they have.
+    pub fn paused_queue(&self, now: Now) -> Option<(QueueFigures<'_>, Duration)> {
+        let (queue, time) = self.view().paused_queue(now.mono)?;
+        Some((self.view().queue_figures(queue), time))
     }
 }

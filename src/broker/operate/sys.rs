@@ -112,7 +112,7 @@ impl SysTopics {
         let due: Vec<&SysRequest> = self.asks.iter().filter(|ask| request_is_due(dispatcher, ask)).collect();
         for (topic, payload) in values {
             // Skip a topic with forbidden characters: some topics contain a client ID, which may have any.
-            if dispatcher.access().rejects_characters_of(topic) {
+            if dispatcher.view().access.rejects_characters_of(topic) {
                 continue;
             }
             let head = MessageHead {

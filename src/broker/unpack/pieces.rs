@@ -147,7 +147,7 @@ impl IncompleteMessages {
         let Some(new) = bytes.get(len - offset..).filter(|new| !new.is_empty()) else {
             return Ok(PieceOutcome::Known);
         };
-        if dispatcher.disk().is_full() {
+        if dispatcher.view().disk.is_full() {
             return Err(UnpackError::NoRoom("the disk is full"));
         }
         dispatcher.journal.split_point();

@@ -23,16 +23,11 @@ use crate::router::{Route, Sink};
 use crate::session::in_flight::DeliverySlot;
 use crate::session::queues::SessionQueues;
 use ids::MessageIdGenerator;
-use ledgers::BridgeLedgers;
 
 impl Dispatcher {
     #[inline]
     pub(crate) fn session_queues(&self) -> SessionQueues<'_> {
         SessionQueues { sessions: &self.sessions, groups: &self.groups, queues: &self.queues }
-    }
-
-    pub(crate) fn ledgers(&self) -> &BridgeLedgers {
-        &self.ledgers
     }
 
     pub(crate) fn ids_mut(&mut self) -> &mut MessageIdGenerator {

@@ -5,7 +5,7 @@ use tidegate_model::status::UndeliveredCause;
 use tidegate_model::{Mono, Now, QueueKey, Seq, SessionKey};
 
 use crate::dispatch::classes::is_memory_group;
-use crate::dispatch::{Dispatcher, Timer};
+use crate::dispatch::{CoreView, Dispatcher, Timer};
 use crate::journal::CommitPoint;
 use crate::queue::cache::QueueEntry;
 use crate::queue::{DiscardCause, QueueOwner};
@@ -13,27 +13,6 @@ use crate::session::OutgoingMessage;
 use crate::session::in_flight::RedeliveryCopy;
 
 impl Dispatcher {
-    /// The number of the queue's messages in flight to consumers or in prepared transactions.
-    pub(crate) fn in_flight_from(&self, key: QueueKey) -> u32 {
-        self.queues[key].unsettled() - self.delays.count(key)
-    }
-
-    /// The queue's first message in memory from `seq` on that waits or is delayed.
-    pub(crate) fn next_queued(&self, key: QueueKey, seq: Seq) -> Option<QueueEntry> {
-        match self.delayed_in_turn(key, seq) {
-            Some((seq, redelivery_copy)) => Some(redelivery_copy.clone().into_entry(seq)),
-            None => self.queues[key].next_waiting(seq).cloned(),
-        }
-    }
-
-    /// The queue's first delayed message from `from` on, unless an earlier one waits in memory or in the store.
-    pub(crate) fn delayed_in_turn(&self, key: QueueKey, from: Seq) -> Option<(Seq, &RedeliveryCopy)> {
-        let (seq, redelivery_copy) = self.delays.next(key, from)?;
-        let queue = &self.queues[key];
-        let first_waiting = queue.next_waiting(from).map_or(queue.spilled_from(), |entry| entry.seq);
-        (seq < first_waiting).then_some((seq, redelivery_copy))
-    }
-
     /// Delays a job that a consumer has returned to the named queue `key`.
     pub(in crate::dispatch) fn delay_job(
         &mut self,
@@ -188,5 +167,28 @@ impl Dispatcher {
 
     fn take_delayed(&mut self, key: QueueKey, seq: Seq) -> Option<Box<RedeliveryCopy>> {
         self.delays.take(key, seq, &mut self.timers, &mut self.budget)
+    }
+}
+
+impl<'a> CoreView<'a> {
+    /// The number of the queue's messages in flight to consumers or in prepared transactions.
+    pub(crate) fn in_flight_from(self, key: QueueKey) -> u32 {
+        self.queues[key].unsettled() - self.delays.count(key)
+    }
+
+    /// The queue's first message in memory from `seq` on that waits or is delayed.
+    pub(crate) fn next_queued(self, key: QueueKey, seq: Seq) -> Option<QueueEntry> {
+        match self.delayed_in_turn(key, seq) {
+            Some((seq, redelivery_copy)) => Some(redelivery_copy.clone().into_entry(seq)),
+            None => self.queues[key].next_waiting(seq).cloned(),
+        }
+    }
+
+    /// The queue's first delayed message from `from` on, unless an earlier one waits in memory or in the store.
+    pub(crate) fn delayed_in_turn(self, key: QueueKey, from: Seq) -> Option<(Seq, &'a RedeliveryCopy)> {
+        let (seq, redelivery_copy) = self.delays.next(key, from)?;
+        let queue = &self.queues[key];
+        let first_waiting = queue.next_waiting(from).map_or(queue.spilled_from(), |entry| entry.seq);
+        (seq < first_waiting).then_some((seq, redelivery_copy))
     }
 }

@@ -13,11 +13,11 @@ use std::time::Duration;
 use tidegate_model::{Mono, QueueKey};
 
 use crate::demand::{DiskClaim, ShortageCause};
-use crate::dispatch::Dispatcher;
 use crate::dispatch::publish::plan::verdict_on_full_disk;
 use crate::dispatch::publish::rejection::{FullQueue, NoRoomCause, PublishRejection};
 use crate::dispatch::queues::owners::QueueOwnerView;
 use crate::dispatch::space::DisplacementTiming;
+use crate::dispatch::{CoreView, Dispatcher};
 use crate::queue::Queue;
 use crate::queue::overflow::OverflowOutcome;
 use crate::queue::table::Queues;
@@ -114,15 +114,19 @@ impl Dispatcher {
             }
         }
     }
+}
 
+impl<'a> CoreView<'a> {
     /// The queues that have rejected messages for a while, and would reject the last one again.
-    pub(crate) fn blocked_queues(&self, now: Mono) -> impl Iterator<Item = &Queue> {
-        let overdue = self.blockages.beyond_grace(&self.queues, self.owners(), now);
-        overdue.filter(|(key, claim)| self.has_no_room(*key, *claim)).map(|(key, _)| &self.queues[key])
+    pub(crate) fn blocked_queues(self, now: Mono) -> impl Iterator<Item = &'a Queue> {
+        let overdue = self.blockages.beyond_grace(self.queues, self.owners(), now);
+        overdue
+            .filter(move |(key, claim)| self.has_no_room(*key, *claim))
+            .map(move |(key, _)| &self.queues[key])
     }
 
     /// Whether the queue has lately rejected a message for lack of disk space, and would reject it again.
-    pub(crate) fn rejects_for_disk(&self, key: QueueKey, now: Mono) -> bool {
+    pub(crate) fn rejects_for_disk(self, key: QueueKey, now: Mono) -> bool {
         self.blockages.by_queue.get(&key).is_some_and(|blockage| {
             now < blockage.until + REJECTING_TIME
                 && self.queues[key].verdict(blockage.claim.size) != OverflowOutcome::Reject
@@ -130,18 +134,12 @@ impl Dispatcher {
         })
     }
 
-    /// Compares the blockages with the table of queues.
-    #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn check_blockages(&self) {
-        self.blockages.check(&self.queues);
-    }
-
-    fn has_no_room(&self, key: QueueKey, claim: DiskClaim) -> bool {
+    fn has_no_room(self, key: QueueKey, claim: DiskClaim) -> bool {
         let queue = &self.queues[key];
         if queue.verdict(claim.size) == OverflowOutcome::Reject {
             return true;
         }
-        match self.disk_shortage(key, claim) {
+        match self.disk.shortage(key, claim, self.queues, self.owners()) {
             None => false,
             Some(shortage) if shortage.cause == ShortageCause::Stalled => true,
             // Count the queue as having room if older messages are being dropped: the next checkpoint frees their
@@ -149,5 +147,11 @@ impl Dispatcher {
             Some(shortage) if shortage.displacing == DisplacementTiming::Soon => false,
             Some(shortage) => verdict_on_full_disk(queue, shortage) == OverflowOutcome::Reject,
         }
+    }
+
+    /// Compares the blockages with the table of queues.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn check_blockages(self) {
+        self.blockages.check(self.queues);
     }
 }

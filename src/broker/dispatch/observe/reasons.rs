@@ -9,27 +9,16 @@ use tidegate_model::rejections::text::{escaped, grouped};
 use tidegate_model::rejections::{RejectionCause, RoomShortage};
 use tidegate_model::text::waiting;
 use tidegate_model::topic::{self, Filter};
-use tidegate_model::{
-    BrokerConfig, ConnectRequest, Message, Properties, PublishOutcome, QueueKey, SessionKey,
-};
+use tidegate_model::{ConnectRequest, Message, Properties, PublishOutcome, QueueKey, SessionKey};
 
 use super::notices::RejectionReason;
 use crate::demand::DiskClaim;
-use crate::dispatch::Dispatcher;
-use crate::dispatch::classes::DurabilityClasses;
+use crate::dispatch::CoreView;
 use crate::dispatch::named::has_room_for_queue;
 use crate::dispatch::publish::rejection::{FullQueue, NoRoomCause, PublishRejection};
-use crate::dispatch::queues::owners::QueueOwnerView;
-use crate::dispatch::space::DiskSpace;
-use crate::dispatch::subscriptions::access::AccessControl;
 use crate::origin::NotRetained;
-use crate::pools::Pools;
-use crate::queue::group::table::Groups;
-use crate::queue::table::Queues;
-use crate::queue::{Queue, QueueOwner};
-use crate::retained::RetainedMessages;
-use crate::router::{Router, RuleIndex};
-use crate::session::table::Sessions;
+use crate::queue::Queue;
+use crate::router::RuleIndex;
 
 /// The most bytes of a queue's name that a reason shows.
 pub(crate) const OWNER_BYTES_MAX: usize = 60;
@@ -38,47 +27,10 @@ pub(crate) const OWNER_BYTES_MAX: usize = 60;
 const TOPIC_BYTES_MAX: usize = 60;
 const HAS_CONTROL_CHARACTER: &str = "has a control character (mqtt.reject_control_characters)";
 
-/// A read-only view of what can be the reason for a rejection.
-pub(crate) struct RejectionExplainer<'a> {
-    limits: &'a BrokerConfig,
-    access: &'a AccessControl,
-    sessions: &'a Sessions,
-    groups: &'a Groups,
-    queues: &'a Queues,
-    /// The number of subscriptions and consumers of all sessions.
-    subscriptions: usize,
-    router: &'a Router,
-    pools: &'a Pools,
-    classes: &'a DurabilityClasses,
-    disk: &'a DiskSpace,
-    retained: &'a RetainedMessages,
-}
-
-impl Dispatcher {
-    pub(crate) fn reasons(&self) -> RejectionExplainer<'_> {
-        let Self { limits, access, sessions, groups, queues, router, pools, classes, disk, retained, .. } =
-            self;
-        let subscriptions = self.subscriptions;
-        RejectionExplainer {
-            limits,
-            access,
-            sessions,
-            groups,
-            queues,
-            subscriptions,
-            router,
-            pools,
-            classes,
-            disk,
-            retained,
-        }
-    }
-}
-
-impl<'a> RejectionExplainer<'a> {
+impl CoreView<'_> {
     /// Why the message of the session `key` was rejected. `rule_index` is the rule for its topic.
     pub(crate) fn why_not_published(
-        &self,
+        self,
         key: SessionKey,
         message: &Message,
         rejection: &PublishRejection,
@@ -109,7 +61,7 @@ impl<'a> RejectionExplainer<'a> {
     }
 
     /// What is wrong with the topic or the response topic of a message.
-    pub(crate) fn why_no_topic(&self, topic: &str, properties: Option<&Properties>) -> String {
+    pub(crate) fn why_no_topic(self, topic: &str, properties: Option<&Properties>) -> String {
         let shown = shortened(topic);
         if let Err(error) = topic::check_name(topic, self.limits) {
             format!("\"{shown}\" {error}")
@@ -126,7 +78,7 @@ impl<'a> RejectionExplainer<'a> {
 
     /// Puts a `rejection` for lack of room into words. `rule_index` is the rule for the message's topic.
     pub(crate) fn why_no_room(
-        &self,
+        self,
         message: &Message,
         rejection: &PublishRejection,
         rule_index: RuleIndex,
@@ -158,12 +110,7 @@ impl<'a> RejectionExplainer<'a> {
         }
     }
 
-    fn why_queue_is_full(
-        &self,
-        message: &Message,
-        full: FullQueue,
-        rule_index: RuleIndex,
-    ) -> RejectionReason {
+    fn why_queue_is_full(self, message: &Message, full: FullQueue, rule_index: RuleIndex) -> RejectionReason {
         let FullQueue { key, claim, obstacle } = full;
         let topic = shortened(message.topic());
         let queue = &self.queues[key];
@@ -198,7 +145,7 @@ impl<'a> RejectionExplainer<'a> {
     }
 
     /// Explains to operators that the message exceeds the queue's `bytes_max` by itself.
-    pub(crate) fn why_oversize(&self, key: QueueKey, message: &Message) -> String {
+    pub(crate) fn why_oversize(self, key: QueueKey, message: &Message) -> String {
         let topic = shortened(message.topic());
         let size = grouped(message.size().into());
         let whose = self.whose(&self.queues[key]);
@@ -206,7 +153,7 @@ impl<'a> RejectionExplainer<'a> {
     }
 
     /// Explains to operators which limit keeps the message from being retained.
-    pub(crate) fn why_not_retained(&self, message: &Message) -> RejectionReason {
+    pub(crate) fn why_not_retained(self, message: &Message) -> RejectionReason {
         if self.retained.is_too_large(message) {
             let topic = shortened(message.topic());
             let most = grouped(self.limits.retainable_bytes_max());
@@ -223,7 +170,7 @@ impl<'a> RejectionExplainer<'a> {
     }
 
     /// Whether there is room again where a rejected message has found none.
-    pub(crate) fn has_room_after(&self, lack: RoomShortage) -> bool {
+    pub(crate) fn has_room_after(self, lack: RoomShortage) -> bool {
         match lack {
             // Require the queue to have halved: a slow consumer frees one place now and then, which solves nothing.
             RoomShortage::Queue { queue, messages } => {
@@ -239,7 +186,7 @@ impl<'a> RejectionExplainer<'a> {
     }
 
     /// The limit that keeps the named queue `topic` from being made.
-    fn why_no_queue(&self, topic: &str) -> String {
+    fn why_no_queue(self, topic: &str) -> String {
         if has_room_for_queue(topic, self.pools, self.router) {
             let max = self.limits.named_queues_max;
             format!("there are {max} queues, as many as limits.named_queues_max allows")
@@ -251,7 +198,7 @@ impl<'a> RejectionExplainer<'a> {
 
     /// Why the subscription of the session `key` to `filter` was rejected.
     pub(crate) fn why_not_subscribed(
-        &self,
+        self,
         key: SessionKey,
         filter: &str,
         rejection: SubscribeOutcome,
@@ -288,7 +235,7 @@ impl<'a> RejectionExplainer<'a> {
     }
 
     /// The limit that keeps the session from subscribing to `filter`, or from consuming that queue.
-    pub(crate) fn why_no_subscription(&self, key: SessionKey, filter: &str) -> String {
+    pub(crate) fn why_no_subscription(self, key: SessionKey, filter: &str) -> String {
         let session = &self.sessions[key];
         let consumers = session.consumer_count();
         let own = session.subscriptions().len().max(consumers);
@@ -309,7 +256,7 @@ impl<'a> RejectionExplainer<'a> {
 
     /// Why a connection request was rejected.
     pub(crate) fn why_not_connected(
-        &self,
+        self,
         request: &ConnectRequest,
         identity: &Identity,
         rejection: LoginRejection,
@@ -355,16 +302,8 @@ impl<'a> RejectionExplainer<'a> {
     }
 
     /// Whose queue it is, in words.
-    fn whose(&self, queue: &Queue) -> String {
-        let name = match queue.owner() {
-            QueueOwner::Session(key) => &**self.sessions[key].client_id(),
-            QueueOwner::Group(key) => self.groups[key].name(),
-        };
-        self.owners().kind(queue).owner(name, OWNER_BYTES_MAX)
-    }
-
-    fn owners(&self) -> QueueOwnerView<'a> {
-        QueueOwnerView::new(self.sessions, self.groups)
+    fn whose(self, queue: &Queue) -> String {
+        self.owners().kind(queue).owner(self.owners().name(queue), OWNER_BYTES_MAX)
     }
 }
 

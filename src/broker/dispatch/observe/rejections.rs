@@ -1,4 +1,4 @@
-//! Tells the [observer](super) that a client's request was rejected, with its [`RejectionExplainer`]. Nothing here
+//! Tells the [observer](super) that a client's request was rejected, with its [reason](super::reasons). Nothing here
 //! runs for what is accepted.
 
 use tidegate_access::Identity;
@@ -8,9 +8,9 @@ use tidegate_model::status::QueueKind;
 use tidegate_model::{ConnId, ConnectRequest, GroupKey, Message, QueueKey, SessionKey};
 
 use super::notices::RejectionReason;
-use super::reasons::{OWNER_BYTES_MAX, RejectionExplainer, shortened};
-use crate::dispatch::Dispatcher;
+use super::reasons::{OWNER_BYTES_MAX, shortened};
 use crate::dispatch::publish::rejection::PublishRejection;
+use crate::dispatch::{CoreView, Dispatcher};
 use crate::origin::MessageOrigin;
 
 impl Dispatcher {
@@ -21,7 +21,7 @@ impl Dispatcher {
         &mut self,
         key: SessionKey,
         subject: &str,
-        why: impl FnOnce(RejectionExplainer<'_>) -> W,
+        why: impl FnOnce(CoreView<'_>) -> W,
     ) {
         if self.sessions[key].kind().is_client() {
             self.record_any_rejection(key, subject, why);
@@ -34,7 +34,7 @@ impl Dispatcher {
         &mut self,
         key: SessionKey,
         subject: &str,
-        why: impl FnOnce(RejectionExplainer<'_>) -> W,
+        why: impl FnOnce(CoreView<'_>) -> W,
     ) {
         let session = &self.sessions[key];
         if let Some(conn) = session.conn()
@@ -42,7 +42,7 @@ impl Dispatcher {
         {
             let client = session.client_id().clone();
             let user = session.user().cloned();
-            let why = why(self.reasons()).into();
+            let why = why(self.view()).into();
             self.observer.record_rejection(conn, client, user, subject, why);
         }
     }
@@ -57,9 +57,7 @@ impl Dispatcher {
     ) {
         let topic = message.topic();
         let (_, rule_index) = self.router.route_and_rule(topic);
-        self.record_rejection(key, topic, |reasons| {
-            reasons.why_not_published(key, message, rejection, rule_index)
-        });
+        self.record_rejection(key, topic, |view| view.why_not_published(key, message, rejection, rule_index));
     }
 
     /// Records for operators that the queue has dropped a bridge's message, if that message exceeds the queue's
@@ -69,8 +67,8 @@ impl Dispatcher {
         if let MessageOrigin::Bridge(bridge) = origin
             && self.queues[key].is_too_small_for(message.size())
         {
-            self.record_any_rejection(bridge, message.topic(), |reasons| {
-                let why = reasons.why_oversize(key, message);
+            self.record_any_rejection(bridge, message.topic(), |view| {
+                let why = view.why_oversize(key, message);
                 (RejectionCause::QueueFull, format!("{why}, so only other recipients get it"))
             });
         }
@@ -84,7 +82,7 @@ impl Dispatcher {
         rejection: &PublishRejection,
     ) -> RejectionReason {
         let (_, rule_index) = self.router.route_and_rule(message.topic());
-        self.reasons().why_no_room(message, rejection, rule_index)
+        self.view().why_no_room(message, rejection, rule_index)
     }
 
     /// Records that a transaction of the session exceeds the configuration key `limit`, and returns the
@@ -105,7 +103,7 @@ impl Dispatcher {
         filter: &str,
         rejection: SubscribeOutcome,
     ) {
-        self.record_rejection(key, filter, |reasons| reasons.why_not_subscribed(key, filter, rejection));
+        self.record_rejection(key, filter, |view| view.why_not_subscribed(key, filter, rejection));
     }
 
     /// Records for operators that a named queue has stopped, if none of its consumers may read its first message.
@@ -137,7 +135,7 @@ impl Dispatcher {
         if !request.kind.is_client() {
             return;
         }
-        let why = self.reasons().why_not_connected(request, identity, rejection);
+        let why = self.view().why_not_connected(request, identity, rejection);
         self.observer.record_rejection(conn, (*request.client_id).into(), identity.user.clone(), "", why);
     }
 }

@@ -16,8 +16,8 @@ use tidegate_model::bridge::BRIDGE_PREFIX;
 use tidegate_model::limits::age::EXEMPT_FROM_AGE_MAX;
 use tidegate_model::{DeliveryOptions, Message, QueueKey, SessionKey, Wall};
 
-use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::is_memory_group;
+use crate::dispatch::{CoreView, Dispatcher};
 use crate::queue::cache::QueueEntry;
 use crate::queue::oldest::is_marked_as_copy;
 use crate::queue::{Queue, QueueOwner};
@@ -46,17 +46,7 @@ impl Dispatcher {
         now: Wall,
     ) -> bool {
         queue.is_too_old(message.published(), &self.calendar, now)
-            && self.recipient_of_copy(queue, message, options).is_none()
-    }
-
-    /// When a pass removes the waiting `entry` for its age. `None`: the queue has no age limit.
-    pub(super) fn age_deadline(&self, queue: &Queue, entry: &QueueEntry, now: Wall) -> Option<Wall> {
-        queue.age_secs_max()?;
-        let mut since = entry.message.published();
-        if let Some(session) = self.recipient_of_copy(queue, &entry.message, &entry.options) {
-            since = since.max(self.offline_since(session).unwrap_or(now));
-        }
-        queue.too_old_at(since, &self.calendar)
+            && self.view().recipient_of_copy(queue, message, options).is_none()
     }
 
     /// Marks a job or a retained message for the session `key`, so that a bridge does not apply its own age
@@ -68,27 +58,39 @@ impl Dispatcher {
             options.subscription_ids.get_or_insert_with(|| [EXEMPT_FROM_AGE_MAX].into());
         }
     }
+}
+
+impl<'a> CoreView<'a> {
+    /// When a pass removes the waiting `entry` for its age. `None`: the queue has no age limit.
+    pub(super) fn age_deadline(self, queue: &Queue, entry: &QueueEntry, now: Wall) -> Option<Wall> {
+        queue.age_secs_max()?;
+        let mut since = entry.message.published();
+        if let Some(session) = self.recipient_of_copy(queue, &entry.message, &entry.options) {
+            since = since.max(self.offline_since(session).unwrap_or(now));
+        }
+        queue.too_old_at(since, self.calendar)
+    }
 
     /// When the oldest message was published that `session` has got from the queue `key` and not acknowledged.
     ///
     /// An offline bridge keeps the deliveries that it has begun, beyond the age limit. Those are left out, or a
     /// few messages would make the whole backlog look as old as the outage.
-    pub(crate) fn oldest_in_flight(&self, session: &Session, key: QueueKey) -> Option<Wall> {
+    pub(crate) fn oldest_in_flight(self, session: &Session, key: QueueKey) -> Option<Wall> {
         let queue = &self.queues[key];
         let times = session.in_flight().publication_times(key);
         if queue.age_secs_max().is_some() && self.offline_since(session).is_some() {
-            return times.filter(|since| !queue.was_too_old_at_last_pass(*since, &self.calendar)).min();
+            return times.filter(|since| !queue.was_too_old_at_last_pass(*since, self.calendar)).min();
         }
         times.min()
     }
 
     /// The session that consumes `queue`, if `message` is the copy of a retained message for it.
     fn recipient_of_copy(
-        &self,
+        self,
         queue: &Queue,
         message: &Message,
         options: &DeliveryOptions,
-    ) -> Option<&Session> {
+    ) -> Option<&'a Session> {
         if !options.retain {
             return None;
         }
@@ -114,7 +116,7 @@ impl Dispatcher {
     }
 
     /// Since when the session's client is offline. For a bridge, since when it lacks its central broker.
-    fn offline_since(&self, session: &Session) -> Option<Wall> {
+    fn offline_since(self, session: &Session) -> Option<Wall> {
         if session.conn().is_none() {
             return Some(session.disconnected());
         }

@@ -212,7 +212,7 @@ impl Dispatcher {
                 Some(entry) if !self.sessions.may_drop(queue.owner(), entry.seq) => from = entry.seq + 1,
                 Some(entry) => {
                     let expires = entry.message.due(&self.calendar);
-                    let too_old_at = self.age_deadline(queue, entry, now.wall);
+                    let too_old_at = self.view().age_deadline(queue, entry, now.wall);
                     if [expires, too_old_at].into_iter().flatten().any(|at| at <= now.wall) {
                         self.drop_expired(key, entry.seq, now);
                         continue;

@@ -64,7 +64,7 @@ impl Dispatcher {
         }
         let is_new = !session.subscriptions().contains_key(&*asked.filter);
         // Reject a persistent session's shared subscription on a full store: it would store the waiting messages.
-        let full = self.disk().store_is_full() && filter.is_shared() && session.is_durable();
+        let full = self.disk.store_is_full() && filter.is_shared() && session.is_durable();
         if is_new && (full || !self.is_within_quota(key, &asked.filter, &filter)) {
             return Err(SubscribeOutcome::QuotaExceeded);
         }
@@ -196,12 +196,6 @@ impl Dispatcher {
                 self.journal.delete_leftover(RowSpace::Subscription, numbered_key(number, filter.as_bytes()));
             }
         }
-    }
-
-    /// Estimated memory of all subscriptions in bytes, and of the routes that the router has looked up
-    /// lately.
-    pub(crate) fn subscription_memory(&self) -> usize {
-        self.pools.subscriptions.used() + self.router.cached().1
     }
 
     /// Compares the number of subscriptions and their memory with a full scan.

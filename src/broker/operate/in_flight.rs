@@ -8,11 +8,10 @@ use crate::session::Session;
 impl Broker {
     /// The clients with messages of the named queue or shared subscription `name` in flight, each with their number.
     pub fn in_flight_by_client(&self, name: &str) -> impl Iterator<Item = (&str, u64)> {
-        let dispatcher = &self.dispatcher;
-        let group = dispatcher.groups.by_name().get(name);
-        let queue = group.map(|group| dispatcher.queues.reference(dispatcher.groups[*group].queue()));
+        let view = self.view();
+        let queue = view.group_named(name).map(|group| view.queues.reference(group.queue()));
 
-        let clients = dispatcher.sessions.iter().filter(|(_, session)| session.kind().is_client());
+        let clients = view.sessions.iter().filter(|(_, session)| session.kind().is_client());
         clients.filter_map(move |(_, session)| {
             let in_flight = session.in_flight().iter().filter(|slot| Some(slot.queue) == queue).count();
             (in_flight > 0).then(|| (&**session.client_id(), in_flight as u64))
@@ -22,23 +21,23 @@ impl Broker {
     /// The subscribers whose window is full. One that has only jobs of named queues is left out, since a job may
     /// take long.
     pub fn full_windows(&self) -> impl Iterator<Item = FullWindow<'_>> {
-        self.dispatcher.sessions.iter().filter_map(|(_, session)| self.full_window(session))
+        self.view().sessions.iter().filter_map(|(_, session)| self.full_window(session))
     }
 
     fn full_window<'a>(&self, session: &'a Session) -> Option<FullWindow<'a>> {
-        let dispatcher = &self.dispatcher;
+        let view = self.view();
         let conn = session.conn()?;
         let in_flight = session.in_flight();
         if in_flight.count() == 0 {
             return None;
         }
 
-        let next_sizes = session.queues(&dispatcher.groups).filter_map(|key| dispatcher.queues[key].front());
+        let next_sizes = session.queues(view.groups).filter_map(|key| view.queues[key].front());
         let next_size = next_sizes.map(|entry| entry.message.size()).max().unwrap_or(1);
-        if session.has_room_in_window(next_size, dispatcher.limits.inflight_bytes_max) {
+        if session.has_room_in_window(next_size, view.limits.inflight_bytes_max) {
             return None;
         }
-        if in_flight.iter().all(|slot| dispatcher.groups.named_queue_of(slot, &dispatcher.queues).is_some()) {
+        if in_flight.iter().all(|slot| view.groups.named_queue_of(slot, view.queues).is_some()) {
             return None;
         }
 
