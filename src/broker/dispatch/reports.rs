@@ -48,7 +48,7 @@ fn copy_for(d: &Dispatcher, planned: &PlannedCopy, command: &Message, mut copy: 
     };
 
     let place = if !planned.queued {
-        Err(if d.reaches_somebody(planned) { Reason::NoAck } else { Reason::Offline })
+        Err(if d.planner().reaches_somebody(planned) { Reason::NoAck } else { Reason::Offline })
     } else if !planned.joined() {
         let cause = planned.skipped_for.unwrap_or_else(|| d.queues[planned.queue].drop_cause(command));
         Err(Outflow::Dropped(cause).into())

@@ -99,8 +99,11 @@ pub(super) fn check(
         .map_err(|rejection| WaitOrRejection::after(&rejection, dispatcher, may_wait, now))?;
 
     let settled = settled(dispatcher, key, transaction);
-    let skipping =
-        dispatcher.skipping(&demand, |queue| settled.get(&queue).copied().unwrap_or_default(), origin);
+    let skipping = dispatcher.planner().skipping(
+        &demand,
+        |queue| settled.get(&queue).copied().unwrap_or_default(),
+        origin,
+    );
     let retained = transaction.staged.as_ref().and_then(|staged| staged.retained.peak());
     Ok(CheckedTransaction { demand, skipping, retained })
 }
@@ -152,7 +155,7 @@ fn check_room(
         check_retained(dispatcher, transaction, origin, u64::MAX, now)?;
     }
 
-    dispatcher.check_demand(&demand, |queue| on_disk.pending(queue), origin)?;
+    dispatcher.planner().check_demand(&demand, |queue| on_disk.pending(queue), origin)?;
     Ok(demand)
 }
 

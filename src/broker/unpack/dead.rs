@@ -85,7 +85,7 @@ impl Unpacker {
         let has_disk = dispatcher.named_queue(&target).is_ok_and(|group| {
             let claim = DiskClaim::new(letter.size(), None);
             !dispatcher.view().disk.is_full()
-                && dispatcher.disk_shortage(dispatcher.groups[group].queue(), claim).is_none()
+                && dispatcher.planner().disk_shortage(dispatcher.groups[group].queue(), claim).is_none()
         });
         if !has_disk || !dispatcher.put_dead_letter(&target, letter, Qos::AtLeastOnce, arrival.now) {
             return Err(UnpackError::NoRoom(

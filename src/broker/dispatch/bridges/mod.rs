@@ -86,7 +86,7 @@ impl Dispatcher {
     ) {
         if let Some(conn) = self.sessions[key].conn()
             && self.alarm_watches.is_watched(conn)
-            && self.grant_for(key, route, message, publisher).is_some()
+            && self.planner().grant_for(key, route, message, publisher).is_some()
         {
             let client = publisher.map(|publisher| &**self.sessions[publisher].client_id());
             if let Some(report) = self.alarm_watches.published(conn, client, message) {

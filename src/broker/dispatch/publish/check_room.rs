@@ -2,12 +2,10 @@
 
 use tidegate_model::{Message, Now, topic};
 
-use super::PlannedCopy;
 use super::rejection::PublishRejection;
-use crate::demand::{DiskClaim, RetainedDemand, TransactionDemand};
+use crate::demand::{RetainedDemand, TransactionDemand};
 use crate::dispatch::Dispatcher;
 use crate::origin::{MessageOrigin, NotRetained, PackSender};
-use crate::router::Sink;
 use crate::topics::is_sys;
 
 /// The result of checking, without publishing a message, that its queues have room.
@@ -92,38 +90,24 @@ impl Dispatcher {
             self.make_memory_queues(&routes);
         }
         let mut plan = std::mem::take(&mut self.plan);
-        let result = self.plan_routes(&routes, storage, message, origin, &mut plan);
-        let has_receiver = plan.iter().any(|planned| self.has_receiver(planned));
+        let planner = self.planner();
+        let result = planner.plan_routes(&routes, storage, message, origin, &mut plan);
+        // Count a queue even if its overflow policy drops the copy: the operator has chosen that policy.
+        let has_receiver = plan.iter().any(|planned| planned.queued || planner.reaches_somebody(planned));
         if let Some(demand) = demand {
-            self.add_copies(demand, self.claim_of(message, storage, origin, &plan), &plan, message);
+            let claim = planner.claim_of(message, storage, origin, &plan);
+            for planned in &plan {
+                if planned.queued && self.queues[planned.queue].limits_transactions() {
+                    demand.add(
+                        self.queues.reference(planned.queue),
+                        planner.claim_of_copy(claim, planned, message),
+                    );
+                }
+            }
         }
         plan.clear();
         self.plan = plan;
         let finds_full = self.disk.store_is_full() && !storage.in_memory && !is_sys(message.topic());
         result.map(|()| RoomCheck { finds_full, has_receiver })
-    }
-
-    fn add_copies(
-        &self,
-        demand: &mut TransactionDemand,
-        claim: DiskClaim,
-        plan: &[PlannedCopy],
-        message: &Message,
-    ) {
-        for planned in plan {
-            if planned.queued && self.queues[planned.queue].limits_transactions() {
-                demand.add(self.queues.reference(planned.queue), self.claim_of_copy(claim, planned, message));
-            }
-        }
-    }
-
-    /// Whether the copy is for a queue or a connected client. A queue counts even if its overflow policy
-    /// drops the copy: the operator has chosen that policy.
-    fn has_receiver(&self, planned: &PlannedCopy) -> bool {
-        match planned.sink {
-            _ if planned.queued => true,
-            Sink::Session(session) => self.sessions[session].conn().is_some(),
-            Sink::Group(group) => self.groups[group].is_connected(&self.sessions),
-        }
     }
 }

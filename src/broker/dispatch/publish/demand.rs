@@ -4,12 +4,12 @@ use tidegate_model::{DropCause, Overflow};
 
 use super::rejection::{FullQueue, NoRoomCause, PublishRejection};
 use crate::demand::{QueueDemand, TransactionDemand};
-use crate::dispatch::Dispatcher;
+use crate::dispatch::publish::plan::Planner;
 use crate::origin::{MessageOrigin, SkippingQueues};
 use crate::queue::QueueRef;
 use crate::queue::overflow::{MessageAmount, OverflowOutcome};
 
-impl Dispatcher {
+impl Planner<'_> {
     /// Checks that each queue has room now for each message of `demand` alone. `pending` is what committed
     /// transactions have yet to add to a queue. The next one waits for them, unless the queue has room for all.
     pub(crate) fn check_demand(

@@ -17,6 +17,7 @@ use tidegate_model::{Message, Now, QueueId, QueueKey, SharedSort};
 use super::PlannedCopy;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::TopicStorage;
+use crate::dispatch::publish::plan::Planner;
 use crate::journal::AckPolicy;
 use crate::origin::MessageOrigin;
 use crate::queue::QueueRef;
@@ -49,8 +50,8 @@ impl Dispatcher {
             return true;
         }
 
-        let plan = self.plan_state(message, &routes, storage);
-        let is_urgent = self.claim_of(message, storage, MessageOrigin::State, &plan).is_urgent;
+        let plan = self.planner().plan_state(message, &routes, storage);
+        let is_urgent = self.planner().claim_of(message, storage, MessageOrigin::State, &plan).is_urgent;
         self.disk.admit_first_state(
             FIRST_STATE_SIZES * u64::from(message.size()),
             is_urgent,
@@ -73,7 +74,7 @@ impl Dispatcher {
     /// Delivers a state, and retains it if it has RETAIN. Returns the queues that had no room for it.
     pub(crate) fn publish_state(&mut self, message: &Message, now: Now) -> Box<[MissedQueue]> {
         let (routes, storage) = self.route_state(message);
-        let plan = self.plan_state(message, &routes, storage);
+        let plan = self.planner().plan_state(message, &routes, storage);
         let before: Vec<_> = plan
             .iter()
             .map(|planned| (self.queues.reference(planned.queue), self.queues[planned.queue].tail()))
@@ -109,7 +110,7 @@ impl Dispatcher {
             missed.iter().any(|missed| missed.queue == queue) && !self.gets_resent_value(route.sink, message)
         });
 
-        let plan = self.plan_state(message, &routes, storage);
+        let plan = self.planner().plan_state(message, &routes, storage);
         let (full, mut with_room): (Vec<_>, Vec<_>) =
             plan.into_iter().partition(|planned| planned.verdict == OverflowOutcome::DropNew);
         if !with_room.is_empty() {
@@ -139,15 +140,6 @@ impl Dispatcher {
             self.make_memory_queues(&routes);
         }
         (routes.to_vec(), storage)
-    }
-
-    /// The copies of a state that are for queues, each with whether it finds room.
-    fn plan_state(&self, message: &Message, routes: &[Route], storage: TopicStorage) -> Vec<PlannedCopy> {
-        let mut plan = Vec::new();
-        let result = self.plan_routes(routes, storage, message, MessageOrigin::State, &mut plan);
-        debug_assert!(result.is_ok(), "a state is never rejected");
-        plan.retain(|planned| planned.queued);
-        plan
     }
 
     fn enqueue_late_state(
@@ -181,5 +173,16 @@ impl Dispatcher {
         let queue = &self.queues[key];
         let persistent_id = if queue.is_persistent() { queue.id() } else { None };
         MissedQueue { queue: self.queues.reference(key), persistent_id }
+    }
+}
+
+impl Planner<'_> {
+    /// The copies of a state that are for queues, each with whether it finds room.
+    fn plan_state(&self, message: &Message, routes: &[Route], storage: TopicStorage) -> Vec<PlannedCopy> {
+        let mut plan = Vec::new();
+        let result = self.plan_routes(routes, storage, message, MessageOrigin::State, &mut plan);
+        debug_assert!(result.is_ok(), "a state is never rejected");
+        plan.retain(|planned| planned.queued);
+        plan
     }
 }

@@ -23,10 +23,8 @@ impl Dispatcher {
         let routes = self.router.route(message.topic());
         let mut plan = std::mem::take(&mut self.plan);
         // Plan the copies, which cannot fail: the message joins no queue, so none can reject it.
-        if self
-            .plan_routes(&routes, TopicStorage::default(), message, MessageOrigin::Internal, &mut plan)
-            .is_ok()
-        {
+        let storage = TopicStorage::default();
+        if self.planner().plan_routes(&routes, storage, message, MessageOrigin::Internal, &mut plan).is_ok() {
             plan.retain(|planned| match planned.sink {
                 Sink::Session(key) => self.sessions[key].conn().is_some(),
                 Sink::Group(_) => true,

@@ -36,7 +36,9 @@ pub(super) fn schedule_shared_drop(
 ) {
     for route in dispatcher.router.route_and_rule(message.topic()).0.iter() {
         let qos = match route.sink {
-            Sink::Session(key) => dispatcher.grant_for(key, route, message, None).map(|grant| grant.qos),
+            Sink::Session(key) => {
+                dispatcher.planner().grant_for(key, route, message, None).map(|grant| grant.qos)
+            }
             Sink::Group(key) => Some(dispatcher.groups[key].qos_max()),
         };
         let (_, key) = dispatcher.owners().queue_of(route.sink, TopicStorage::default());

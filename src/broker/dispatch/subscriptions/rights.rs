@@ -4,7 +4,7 @@ use tidegate_access::Identity;
 use tidegate_access::policy::AccessRules;
 use tidegate_model::status::UndeliveredCause;
 use tidegate_model::topic::Filter;
-use tidegate_model::{Message, Now, SessionKey, SharedSort};
+use tidegate_model::{Now, SessionKey, SharedSort};
 
 use super::access::AccessControl;
 use crate::dispatch::Dispatcher;
@@ -66,30 +66,6 @@ impl Dispatcher {
             session.start_filtering();
         }
         true
-    }
-
-    /// Whether the message may go to the session's client, and joins no other queue of the same bridge
-    /// instead.
-    #[inline(always)]
-    pub(crate) fn may_deliver(&self, key: SessionKey, message: &Message) -> bool {
-        self.may_deliver_as(key, message, || message.source().is_some_and(|source| source.is_high))
-    }
-
-    /// Whether the ACL lets the session receive the message and, for a bridge, whether this session has the
-    /// right priority and central broker. `was_high` says whether the message came in a pack with high
-    /// priority.
-    #[inline(always)]
-    pub(crate) fn may_deliver_as(
-        &self,
-        key: SessionKey,
-        message: &Message,
-        was_high: impl Fn() -> bool,
-    ) -> bool {
-        let session = &self.sessions[key];
-        session.may_receive(message)
-            && session.share().is_none_or(|share| {
-                self.placements.may_join(share, message.topic(), was_high(), &self.sessions)
-            })
     }
 
     /// Drops the first message of the session's queue, which the ACL no longer lets its client read.
