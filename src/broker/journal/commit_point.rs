@@ -3,7 +3,8 @@
 use tidegate_model::storage::BatchId;
 
 /// A point in the order of commits, not a time. Only the journal can tell whether it is durable yet.
-#[derive(Clone, Copy, Debug)]
+/// The default is always durable.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct CommitPoint(pub(super) BatchId);
 
 impl CommitPoint {

@@ -43,7 +43,7 @@ pub(crate) fn added_memory(message: &Message) -> usize {
 }
 
 /// The memory budget that the caches of all queues share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct MemoryBudget {
     bytes_max: usize,
     used: usize,
@@ -72,14 +72,9 @@ impl MemoryBudget {
     pub(crate) fn with_overshoot(bytes_max: u64, overshoot_bytes: u64) -> Self {
         Self {
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
-            used: 0,
-            reserved: 0,
-            volatile: 0,
-            unsettled: 0,
-            pending: 0,
-            pending_deliveries: BTreeMap::new(),
+
             ceiling: usize::try_from(bytes_max.saturating_add(overshoot_bytes)).unwrap_or(usize::MAX),
-            room: 0,
+            ..Self::default()
         }
     }
 

@@ -121,10 +121,8 @@ impl Queue {
 
     /// As [`waiting_since`](Self::waiting_since), for the matched messages in memory.
     pub(crate) fn matched_since(&self) -> Option<Wall> {
-        let is_unmatched =
-            |entry: &QueueEntry| self.unmatched.as_ref().is_some_and(|unmatched| unmatched.has(entry));
         let mut entries = std::iter::successors(self.next_matched(), |entry| self.cache.from(entry.seq + 1));
-        let oldest = entries.find(|entry| !is_unmatched(entry) && !self.is_copy_for_bridge(entry))?;
+        let oldest = entries.find(|entry| !self.is_unmatched(entry) && !self.is_copy_for_bridge(entry))?;
         Some(oldest.message.published())
     }
 

@@ -20,7 +20,7 @@ const EXPIRED_PER_TURN_MAX: usize = 1024;
 const SENSOR_INTERVAL_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The retained message of each topic, kept in memory and written to the store.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct RetainedRows {
     values: RetainedTable,
     /// See [`BrokerConfig::retainable_bytes_max`].
@@ -48,9 +48,7 @@ impl RetainedRows {
         Self {
             values: RetainedTable::new(limits),
             stored_bytes_max: limits.retainable_bytes_max(),
-            changed_at: CommitPoint::PAST,
-            store_has_more: false,
-            next_expiry: None,
+            ..Self::default()
         }
     }
 

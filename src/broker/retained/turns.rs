@@ -16,7 +16,7 @@ use crate::journal::{CommitPoint, Journal};
 const STORE_QUEUE_DIVISOR: u64 = 4;
 
 /// The sessions that are ready for a slice, in the order of their turns.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct SubscriberTurns {
     ready: VecDeque<SessionKey>,
     /// The sessions whose turn has come during the pause, and whose slices are stored.
@@ -31,13 +31,7 @@ pub(super) struct SubscriberTurns {
 impl SubscriberTurns {
     pub(super) fn new(limits: &BrokerConfig) -> Self {
         let stored_bytes_max = limits.store_queue_bytes_max / STORE_QUEUE_DIVISOR;
-        Self {
-            ready: VecDeque::new(),
-            paused: VecDeque::new(),
-            stored_bytes: 0,
-            stored_bytes_max,
-            paused_until: None,
-        }
+        Self { stored_bytes_max, ..Self::default() }
     }
 
     pub(super) fn push(&mut self, key: SessionKey) {

@@ -59,7 +59,7 @@ pub(super) struct BridgeSync {
 
 /// One link of a bridge, which connects to one central broker at a time, as far as retained values are
 /// concerned.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LinkSync {
     pub(super) client_id: Box<str>,
     /// Set if the link gets no new messages, and only drains its queues.
@@ -210,16 +210,7 @@ impl CentralBrokerSync {
 
 impl LinkSync {
     pub(super) fn new(client_id: Box<str>, primary: CentralBrokerSync) -> Self {
-        Self {
-            client_id,
-            is_over: false,
-            pack_within_millis: None,
-            is_metered: false,
-            primary,
-            standby: None,
-            connection: None,
-            replay: None,
-        }
+        Self { client_id, primary, ..Self::default() }
     }
 
     /// Records that the resend of all retained values has got as far as `topic`.

@@ -27,7 +27,7 @@ const QUIET_MILLIS: u64 = 600_000;
 const DEFERRED_BYTES_MAX: usize = 1 << 20;
 
 /// Keeps a changed retained value from leaving for a bridge until a restart would resend its topic.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct WriteAheadGate {
     /// The disk write that must be complete before a message with RETAIN may leave for a bridge.
     leaves_at: CommitPoint,
@@ -40,17 +40,6 @@ pub(super) struct WriteAheadGate {
     /// The bytes of the QoS 0 messages for bridges that wait for a disk write, and the write after which all
     /// of them have left.
     deferred: (usize, CommitPoint),
-}
-
-impl Default for WriteAheadGate {
-    fn default() -> Self {
-        Self {
-            leaves_at: CommitPoint::PAST,
-            marked_until: None,
-            was_interrupted: false,
-            deferred: (0, CommitPoint::PAST),
-        }
-    }
 }
 
 /// What becomes of a QoS 0 message that may have to wait for a commit.

@@ -73,7 +73,7 @@ pub struct RetainedSlice {
 }
 
 /// All retained messages.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RetainedTable {
     /// See [`mark_incomplete_until`](Self::mark_incomplete_until).
     incomplete_until: Option<Wall>,
@@ -99,20 +99,10 @@ impl RetainedTable {
     /// An empty set, limited by `retained_messages_max` and `retained_bytes_max`.
     pub fn new(limits: &BrokerConfig) -> Self {
         Self {
-            incomplete_until: None,
             messages_max: usize::try_from(limits.retained_messages_max).unwrap_or(usize::MAX),
             bytes_max: limits.retained_bytes_max,
             growth_bytes_max: limits.retained_growth_bytes_max(),
-            bytes: 0,
-            reserved: TableGrowth::default(),
-            restored_bytes: 0,
-            exempt: BTreeSet::new(),
-            slots: Vec::new(),
-            free: Vec::new(),
-            hasher: DefaultHashBuilder::default(),
-            by_topic: HashTable::new(),
-            ordered: BTreeMap::new(),
-            expiring: BTreeSet::new(),
+            ..Self::default()
         }
     }
 
