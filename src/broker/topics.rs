@@ -20,3 +20,9 @@ pub(crate) fn is_reserved(topic: &str) -> bool {
 pub(crate) fn without_topic_limits() -> BrokerConfig {
     BrokerConfig { topic_levels_max: u16::MAX, topic_bytes_max: u16::MAX, ..BrokerConfig::default() }
 }
+
+/// The filter of a subscription, which may be a shared one.
+pub(crate) fn without_share(subscription: &str) -> &str {
+    let shared = subscription.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
+    shared.map_or(subscription, |(_, filter)| filter)
+}

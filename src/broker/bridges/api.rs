@@ -32,7 +32,7 @@ impl Broker {
     /// All bridges by name, removed ones for which messages wait included.
     pub fn bridges(&self, now: Wall) -> impl Iterator<Item = BridgeStatus> {
         let view = self.view();
-        let tables = self.view().session_queues();
+        let tables = view.session_queues();
         let ledgers = view.ledgers.sums(tables.queues, move |queue| view.oldest_of(queue));
         ledgers.map(move |ledger| {
             let sessions = || view.ledgers.sessions(&ledger.bridge, tables.queues);

@@ -16,6 +16,7 @@ use crate::dispatch::effects::Effect;
 use crate::journal::CommitPoint;
 use crate::session::Session;
 use crate::session::table::Sessions;
+use crate::topics::without_share;
 
 /// The most distinct filters that are tracked below one watched filter.
 const WANTED_MAX: usize = 64;
@@ -243,12 +244,6 @@ fn collect_demand(filter: &str, sessions: &Sessions, limits: &BrokerConfig) -> W
         watched.add(filter);
     }
     watched
-}
-
-/// The filter of a subscription, which may be a shared one.
-fn without_share(subscription: &str) -> &str {
-    let shared = subscription.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
-    shared.map_or(subscription, |(_, filter)| filter)
 }
 
 #[cfg(test)]

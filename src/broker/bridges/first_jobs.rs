@@ -8,7 +8,7 @@
 use tidegate_model::api::ReplyTag;
 use tidegate_model::{ClientEvent, ConnId, Mono, SessionKey};
 
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{CoreView, Dispatcher};
 
 /// How long a bridge waits for the read. A disk that hangs must not hold up the messages of other disks.
 const READ_MILLIS_MAX: u64 = 1_000;
@@ -27,9 +27,9 @@ struct Wait {
 
 impl FirstJobWaits {
     /// Begins a wait if the session, which has just asked for jobs, lacks some that are on disk.
-    pub(crate) fn begin(&mut self, dispatcher: &Dispatcher, key: SessionKey, now: Mono) {
-        if let Some(conn) = dispatcher.sessions[key].conn()
-            && dispatcher.view().is_reading_first_jobs(key)
+    pub(crate) fn begin(&mut self, view: CoreView<'_>, key: SessionKey, now: Mono) {
+        if let Some(conn) = view.sessions[key].conn()
+            && view.is_reading_first_jobs(key)
             && self.0.iter().all(|wait| wait.conn != conn)
         {
             self.0.push(Wait { conn, until: now.plus_millis(READ_MILLIS_MAX), syncs: Vec::new() });

@@ -10,6 +10,7 @@
 //! | [`sharding`] | changes the list of central brokers without reordering messages |
 //! | [`unmatched`] | messages that wait for a removed rule |
 //! | `postponed` | messages that a central broker rejects |
+//! | `waiting_rejections` | those of them whose dead letters wait for disk space |
 //! | [`saved_state`] | what a bridge needs at its next start |
 //! | [`remote_requests`] | requests of the central broker to the gateway itself |
 
@@ -22,6 +23,7 @@ pub mod remote_requests;
 pub mod saved_state;
 pub mod sharding;
 pub mod unmatched;
+mod waiting_rejections;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,6 +45,7 @@ use first_jobs::FirstJobWaits;
 use remote_requests::{REQUEST_BYTES_MAX, RemoteRequest, RemoteRequests};
 use saved_state::SavedBridgeStates;
 use sharding::ShardedBridges;
+use waiting_rejections::WaitingRejections;
 
 /// What the broker keeps for bridges, beside their sessions and queues.
 #[derive(Debug, Default)]
@@ -52,6 +55,7 @@ pub struct BridgeServices {
     pub(crate) sharding: ShardedBridges,
     pub(crate) saved_state: SavedBridgeStates,
     requests: RemoteRequests,
+    pub(crate) waiting_rejections: WaitingRejections,
     /// Topics on which a bridge's messages found no room and have not been offered again. The bridge keeps
     /// these messages, which bounds them.
     rejected_topics: HashMap<SessionKey, BTreeSet<Box<str>>>,

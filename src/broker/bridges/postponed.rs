@@ -13,10 +13,11 @@ use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{DeliveryId, Message, Now, Outflow, Seq, SessionKey};
 
 use super::BridgeServices;
-use crate::dispatch::Dispatcher;
+use super::waiting_rejections::RejectedDelivery;
 use crate::dispatch::deliver::acks::AckOutcome;
 use crate::dispatch::named::dead_letters::{DeadLetterReason, dead_letter};
-use crate::dispatch::space::{DeadLetterRoom, RejectedBy, RejectedDelivery};
+use crate::dispatch::space::{DeadLetterRoom, RejectedBy};
+use crate::dispatch::{CoreView, Dispatcher};
 use crate::queue::QueueRef;
 use crate::session::Session;
 use crate::session::in_flight::{AwaitedAck, DeliverySlot};
@@ -35,7 +36,7 @@ impl BridgeServices {
         now: Now,
     ) {
         dispatcher.with_retained(now, |retained, cx| retained.on_rejection(key, message, cx));
-        let Some(target) = dead_letter_target(dispatcher, key, id) else {
+        let Some(target) = dead_letter_target(dispatcher.view(), key, id) else {
             return self.remove_rejected(dispatcher, key, id, message, None, now);
         };
         if dispatcher.view().misses_dead_letter(&target, message, RejectedBy::CentralBroker, now) {
@@ -53,14 +54,14 @@ impl BridgeServices {
             displaces_leftovers: dispatcher.view().dead_letter_room(&target) != DeadLetterRoom::Taken,
             target,
         };
-        dispatcher.waiting_rejections.push(rejected);
+        self.waiting_rejections.push(rejected);
         self.resume_rejections(dispatcher, now);
     }
 
     /// Makes dead letters of the waiting messages as far as the disk has room, and postpones them if none comes.
     #[inline(never)]
     pub(crate) fn resume_rejections(&mut self, dispatcher: &mut Dispatcher, now: Now) {
-        while let Some(rejected) = dispatcher.waiting_rejections.pop() {
+        while let Some(rejected) = self.waiting_rejections.pop() {
             let RejectedDelivery { session: key, conn, id, place, ref message, ref target, .. } = rejected;
             // Skip a message that is no longer in flight: a link that has attached anew gets it again.
             let is_in_flight = |session: &Session| session.conn() == conn && place_of(session, id) == place;
@@ -69,7 +70,7 @@ impl BridgeServices {
             }
 
             if dispatcher.view().dead_letter_room(target) == DeadLetterRoom::Free {
-                dispatcher.waiting_rejections.on_room();
+                self.waiting_rejections.on_room();
                 self.remove_rejected(dispatcher, key, id, message, Some(target), now);
                 if let Some((queue, _)) = place {
                     dispatcher.record_moved_out(queue.key, message.size());
@@ -81,8 +82,8 @@ impl BridgeServices {
             if rejected.displaces_leftovers {
                 dispatcher.claim_dead_letter_room(target);
             }
-            if dispatcher.waiting_rejections.on_no_room(now.mono) {
-                return dispatcher.waiting_rejections.put_back(rejected);
+            if self.waiting_rejections.on_no_room(now.mono) {
+                return self.waiting_rejections.put_back(rejected);
             }
             self.postpone_rejected(dispatcher, key, id, target, now);
         }
@@ -99,7 +100,7 @@ impl BridgeServices {
         target: Option<&str>,
         now: Now,
     ) {
-        if let Some(job) = dispatcher.job_in_flight(key, id) {
+        if let Some(job) = dispatcher.view().job_in_flight(key, id) {
             self.postponed_check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
             return dispatcher.reject_job(key, job, message, now);
         }
@@ -142,7 +143,7 @@ impl BridgeServices {
         now: Now,
     ) {
         self.postponed_check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
-        if let Some(job) = dispatcher.job_in_flight(key, id) {
+        if let Some(job) = dispatcher.view().job_in_flight(key, id) {
             dispatcher.postpone_job(key, &job, now);
         } else if dispatcher.sessions[key].postpone(id, &mut dispatcher.queues) {
             warn_postponed(dispatcher, key, target);
@@ -160,8 +161,9 @@ impl BridgeServices {
         let postponed = |queue| dispatcher.queues[queue].messages_postponed();
         let bridges = dispatcher.sessions.iter().filter(|(_, session)| session.kind().is_bridge());
         let with_postponed = bridges.filter(|(_, session)| postponed(session.queue()) > 0);
-        let (free, stuck): (Vec<_>, Vec<_>) =
-            with_postponed.map(|(key, _)| key).partition(|key| has_room_for_postponed(dispatcher, *key));
+        let (free, stuck): (Vec<_>, Vec<_>) = with_postponed
+            .map(|(key, _)| key)
+            .partition(|key| has_room_for_postponed(dispatcher.view(), *key));
         self.postponed_check_at =
             (has_stuck_jobs || !stuck.is_empty()).then(|| now.mono.plus_millis(CHECK_MILLIS));
         free
@@ -169,20 +171,17 @@ impl BridgeServices {
 }
 
 /// The name of the queue that takes the dead letter of the delivery `id`. `None`: the message makes none.
-fn dead_letter_target(dispatcher: &Dispatcher, key: SessionKey, id: DeliveryId) -> Option<Box<str>> {
-    if let Some(job) = dispatcher.job_in_flight(key, id) {
-        let group = dispatcher
-            .queues
-            .group_of(job.queue)
-            .filter(|group| !dispatcher.view().is_dead_letter_queue(*group))?;
-        return dispatcher.groups[group].def()?.dead_letter.clone();
+fn dead_letter_target(view: CoreView<'_>, key: SessionKey, id: DeliveryId) -> Option<Box<str>> {
+    if let Some(job) = view.job_in_flight(key, id) {
+        let group = view.queues.group_of(job.queue).filter(|group| !view.is_dead_letter_queue(*group))?;
+        return view.groups[group].def()?.dead_letter.clone();
     }
 
     // Make dead letters only from the bridge's stored queue, not of messages on `memory` topics.
-    let session = &dispatcher.sessions[key];
+    let session = &view.sessions[key];
     let is_stored = |slot: &&DeliverySlot| slot.stage == AwaitedAck::Ack && slot.redelivery_copy.is_none();
     session.in_flight().get(id).filter(is_stored)?;
-    dispatcher.limits.queue_def(&format!("{QUEUE_PREFIX}{}", session.client_id())).dead_letter
+    view.limits.queue_def(&format!("{QUEUE_PREFIX}{}", session.client_id())).dead_letter
 }
 
 fn place_of(session: &Session, id: DeliveryId) -> Option<(QueueRef, Seq)> {
@@ -209,7 +208,7 @@ fn resume_jobs(dispatcher: &mut Dispatcher, now: Now) -> bool {
         let group = &dispatcher.groups[key];
         let is_abandoned = group.bridges(&dispatcher.sessions).next().is_none();
         let has_room = !dispatcher.view().is_dead_letter_queue(key)
-            && has_room_for(dispatcher, group.name(), group.postponed_count());
+            && has_room_for(dispatcher.view(), group.name(), group.postponed_count());
         if has_room || is_abandoned {
             dispatcher.groups[key].resume_postponed();
         }
@@ -219,20 +218,20 @@ fn resume_jobs(dispatcher: &mut Dispatcher, now: Now) -> bool {
     with_postponed.iter().any(|key| dispatcher.groups[*key].has_postponed())
 }
 
-fn has_room_for_postponed(dispatcher: &Dispatcher, key: SessionKey) -> bool {
-    let session = &dispatcher.sessions[key];
+fn has_room_for_postponed(view: CoreView<'_>, key: SessionKey) -> bool {
+    let session = &view.sessions[key];
     let own = format!("{QUEUE_PREFIX}{}", session.client_id());
-    has_room_for(dispatcher, &own, dispatcher.queues[session.queue()].messages_postponed())
+    has_room_for(view, &own, view.queues[session.queue()].messages_postponed())
 }
 
 /// Whether there is room for so many dead letters of the queue with the topic `origin`.
-fn has_room_for(dispatcher: &Dispatcher, origin: &str, messages: u64) -> bool {
-    let Some(name) = dispatcher.limits.queue_def(origin).dead_letter else { return true };
-    if dispatcher.view().dead_letter_room(&name) == DeadLetterRoom::Taken {
+fn has_room_for(view: CoreView<'_>, origin: &str, messages: u64) -> bool {
+    let Some(name) = view.limits.queue_def(origin).dead_letter else { return true };
+    if view.dead_letter_room(&name) == DeadLetterRoom::Taken {
         return false;
     }
-    match dispatcher.view().dead_letter_queue(&name) {
+    match view.dead_letter_queue(&name) {
         Some(queue) => queue.has_much_room(messages),
-        None => dispatcher.view().may_have_another_queue(),
+        None => view.may_have_another_queue(),
     }
 }

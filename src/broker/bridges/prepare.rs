@@ -15,7 +15,6 @@ use tidegate_model::{CloseReason, Now, Priority, SessionExpiry, SessionKey, Shar
 use super::unmatched::{has_unmatched, out_filters};
 use super::{AbandonedQueue, LinkSessionConfig};
 use crate::Broker;
-use crate::clients::connect::create_session;
 use crate::dispatch::{Dispatcher, Timer};
 use crate::session::RetainedJob;
 use crate::session::share::BridgeShare;
@@ -102,8 +101,8 @@ impl Broker {
 
     fn prepare_link(&mut self, link: &LinkSessionConfig) -> SessionKey {
         let known = self.dispatcher.sessions.of_client(&link.client_id);
-        let key = known
-            .unwrap_or_else(|| create_session(&mut self.dispatcher, &link.client_id, SessionExpiry::Never));
+        let key =
+            known.unwrap_or_else(|| self.dispatcher.create_session(&link.client_id, SessionExpiry::Never));
         let session = &mut self.dispatcher.sessions[key];
         session.assign_to_bridge(link.keep_qos0.clone());
         session.needs_unmetered = link.needs_unmetered;

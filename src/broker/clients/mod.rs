@@ -5,8 +5,8 @@
 
 mod acks;
 pub(crate) mod admission;
-pub(crate) mod connect;
-pub(crate) mod disconnect;
+mod connect;
+mod disconnect;
 mod logins;
 mod publish;
 mod replay;

@@ -11,7 +11,7 @@ impl Broker {
     /// A counter that changes whenever a queue or the disk gains room, which is when to retry waiting
     /// commands.
     pub fn room_made(&self) -> u64 {
-        self.dispatcher.budget.room_made()
+        self.view().budget.room_made()
     }
 
     /// Reports how many bytes of submitted batches wait for the store's writer.
@@ -24,7 +24,7 @@ impl Broker {
     /// limit. The caller must then pass no command until a submission or a commit has changed that.
     #[inline]
     pub fn is_saturated(&self) -> bool {
-        self.dispatcher.is_saturated() || self.dispatcher.reports.is_behind()
+        self.dispatcher.is_saturated() || self.view().reports.is_behind()
     }
 
     /// Whether the effects must be [taken](Self::take_effects) before the next command. Otherwise one turn

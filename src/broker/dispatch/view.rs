@@ -2,23 +2,23 @@
 //!
 //! A question that needs several tables is a method of the view, in the file of its subject.
 
-use tidegate_model::{BrokerConfig, Calendar};
-
 use std::sync::Arc;
+
+use tidegate_model::{BrokerConfig, Calendar};
 
 use super::Dispatcher;
 use super::bridges::ledgers::BridgeLedgers;
+use super::classes::DurabilityClasses;
 use super::named::delays::RedeliveryDelays;
 use super::named::rereads::RereadSchedule;
 use super::named::throttle::ThrottledGroups;
 use super::observe::blockages::QueueBlockages;
 use super::observe::stats::BrokerStats;
 use super::publish::flow_control::FlowControl;
-use crate::DiskSpace;
+use super::queues::owners::QueueOwnerView;
+use super::space::DiskSpace;
+use super::subscriptions::access::AccessControl;
 use crate::delivery_reports::DeliveryReports;
-use crate::dispatch::classes::DurabilityClasses;
-use crate::dispatch::queues::owners::QueueOwnerView;
-use crate::dispatch::subscriptions::access::AccessControl;
 use crate::journal::Journal;
 use crate::placement::ShardPlacements;
 use crate::pools::Pools;
@@ -62,7 +62,7 @@ pub(crate) struct CoreView<'a> {
 }
 
 impl Dispatcher {
-    /// It is always inlined, so that to read one field through it costs nothing.
+    /// The view of the core. It is always inlined, so that reading one field through it costs nothing.
     #[inline(always)]
     pub(crate) fn view(&self) -> CoreView<'_> {
         CoreView {
@@ -94,10 +94,12 @@ impl Dispatcher {
 }
 
 impl<'a> CoreView<'a> {
+    #[inline]
     pub(crate) fn owners(self) -> QueueOwnerView<'a> {
         QueueOwnerView::new(self.sessions, self.groups)
     }
 
+    #[inline]
     pub(crate) fn session_queues(self) -> SessionQueues<'a> {
         SessionQueues { sessions: self.sessions, groups: self.groups, queues: self.queues }
     }

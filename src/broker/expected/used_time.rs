@@ -19,7 +19,8 @@ use tidegate_model::varint::{put_varint, take_varint};
 use super::DeviceId;
 use super::names::DevicesByName;
 use super::rows::UPTIME_KEY;
-use crate::dispatch::{Dispatcher, Timer};
+use crate::dispatch::ports::Port;
+use crate::dispatch::{Timer, Timers};
 use crate::journal::Journal;
 
 /// The used time is stored each time `within` divided by this number has passed.
@@ -57,16 +58,16 @@ impl UsedTimes {
     }
 
     /// Starts over with the devices of new rules, whose rows are up to date.
-    pub(super) fn reset(&mut self, dispatcher: &mut Dispatcher, names: &DevicesByName) {
+    pub(super) fn reset(&mut self, core: &mut impl Port, names: &DevicesByName) {
         let unheard = names.devices().filter(|device| device.is_unheard());
         self.unheard = unheard.map(|device| device.id().clone()).collect();
         self.heard.clear();
         self.is_small_site = names.devices().count() <= SMALL_SITE_DEVICES_MAX;
 
         if names.devices().all(|device| device.within().is_none()) && self.stored_millis.take().is_some() {
-            dispatcher.journal.delete(RowSpace::Broker, UPTIME_KEY.into());
+            core.journal().delete(RowSpace::Broker, UPTIME_KEY.into());
         }
-        self.set_timer(dispatcher, names);
+        self.set_timer(core.timers(), names);
     }
 
     /// Records that an unheard device has published, or has become overdue.
@@ -97,16 +98,11 @@ impl UsedTimes {
         }
     }
 
-    pub(super) fn timer_expired(
-        &mut self,
-        dispatcher: &mut Dispatcher,
-        names: &mut DevicesByName,
-        now: Mono,
-    ) {
+    pub(super) fn timer_expired(&mut self, core: &mut impl Port, names: &mut DevicesByName, now: Mono) {
         self.timer = None;
         // Leave out the devices whose interval has only begun: most publish before it ends, and then need no row.
-        self.store(&mut dispatcher.journal, names, now, |within| interval(within) / 2);
-        self.set_timer(dispatcher, names);
+        self.store(core.journal(), names, now, |within| interval(within) / 2);
+        self.set_timer(core.timers(), names);
     }
 
     /// Stores all used times, before an orderly stop.
@@ -159,7 +155,7 @@ impl UsedTimes {
     }
 
     /// Sets the timer to when the first unheard device has used a whole interval more than the store says.
-    fn set_timer(&mut self, dispatcher: &mut Dispatcher, names: &DevicesByName) {
+    fn set_timer(&mut self, timers: &mut Timers, names: &DevicesByName) {
         let due_at = |id: &DeviceId| {
             let device = names.device(id)?;
             let since = if device.has_stored_silence() { self.stored_at? } else { device.silent_since() };
@@ -168,10 +164,10 @@ impl UsedTimes {
         let next = self.unheard.iter().filter_map(due_at).min();
 
         if let Some(at) = std::mem::replace(&mut self.timer, next) {
-            dispatcher.timers.cancel(at, Timer::UsedTimes);
+            timers.cancel(at, Timer::UsedTimes);
         }
         if let Some(at) = next {
-            dispatcher.timers.set(at, Timer::UsedTimes);
+            timers.set(at, Timer::UsedTimes);
         }
     }
 

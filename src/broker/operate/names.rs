@@ -19,7 +19,7 @@ use tidegate_model::topic::QUEUE_PREFIX;
 use tidegate_model::{GroupKey, Priority, QueueKey, SessionKey, SharedSort};
 
 use super::OperateError;
-use crate::dispatch::Dispatcher;
+use crate::dispatch::CoreView;
 use crate::queue::PageLoadState;
 use crate::queue::group::table::Groups;
 use crate::queue::table::Queues;
@@ -103,9 +103,9 @@ impl ResolvedQueues {
     }
 
     /// The number of selected messages that wait or are delayed. No unmatched message is ever in flight.
-    pub(super) fn waiting(&self, dispatcher: &Dispatcher) -> u64 {
-        let in_flight = self.keys().map(|key| u64::from(dispatcher.view().in_flight_from(key)));
-        self.messages(&dispatcher.queues) - if self.only_unmatched { 0 } else { in_flight.sum() }
+    pub(super) fn waiting(&self, view: CoreView<'_>) -> u64 {
+        let in_flight = self.keys().map(|key| u64::from(view.in_flight_from(key)));
+        self.messages(view.queues) - if self.only_unmatched { 0 } else { in_flight.sum() }
     }
 
     /// Whether the queues belong to a bridge that is in the configuration.

@@ -11,7 +11,7 @@ use tidegate_model::message::skip_condition::SegmentSkipCondition;
 use tidegate_model::{Mono, Now, Page, PageRequest, QueueId, QueueKey, Seq, SharedSort};
 
 use super::{OPERATE_BYTES_MAX, SearchCondition};
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{CoreView, Dispatcher};
 use crate::queue::cache::QueueEntry;
 use crate::queue::{Queue, QueueOwner, QueueRef};
 
@@ -71,7 +71,7 @@ impl PageReader {
         now: Now,
     ) -> Option<QueuePart> {
         let queue = dispatcher.queues.reference(key);
-        let skip_condition = skip_condition_of(dispatcher, condition).map(Arc::new);
+        let skip_condition = skip_condition_of(dispatcher.view(), condition).map(Arc::new);
         if let Some(pending) = &mut self.pending {
             let is_same_request = pending.queue == queue
                 && pending.from == range.start
@@ -125,15 +125,15 @@ impl PageReader {
 }
 
 /// The first part of `range` of a queue in memory, with what is in flight.
-pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<Seq>) -> QueuePart {
-    let first = dispatcher.view().next_queued(key, range.start);
-    let queued = std::iter::successors(first, |last| dispatcher.view().next_queued(key, last.seq + 1));
+pub(super) fn memory_part(view: CoreView<'_>, key: QueueKey, range: Range<Seq>) -> QueuePart {
+    let first = view.next_queued(key, range.start);
+    let queued = std::iter::successors(first, |last| view.next_queued(key, last.seq + 1));
     let mut entries: Vec<QueueEntry> = queued.take(PART_MESSAGES_MAX as usize).collect();
     let next = entries.last().map_or(range.end, |last| range.end.min(last.seq + 1));
 
     // Search all sessions for deliveries in flight: one that has left a shared subscription may still have some.
-    let queue = dispatcher.queues.reference(key);
-    let slots = dispatcher.sessions.iter().flat_map(|(_, session)| session.in_flight().iter());
+    let queue = view.queues.reference(key);
+    let slots = view.sessions.iter().flat_map(|(_, session)| session.in_flight().iter());
     let in_flight = slots.filter(|slot| slot.queue == queue);
     entries.extend(in_flight.filter_map(|slot| Some(slot.redelivery_copy.clone()?.into_entry(slot.seq))));
 
@@ -143,8 +143,8 @@ pub(super) fn memory_part(dispatcher: &Dispatcher, key: QueueKey, range: Range<S
 }
 
 /// The part of `condition` that the store can use to skip messages.
-fn skip_condition_of(dispatcher: &Dispatcher, condition: &SearchCondition) -> Option<SegmentSkipCondition> {
-    condition.skip_condition().filter(|skip_condition| skip_condition.is_valid_with(&dispatcher.calendar))
+fn skip_condition_of(view: CoreView<'_>, condition: &SearchCondition) -> Option<SegmentSkipCondition> {
+    condition.skip_condition().filter(|skip_condition| skip_condition.is_valid_with(view.calendar))
 }
 
 /// What a page holds below `end`, without what is `gone` since it was asked for.

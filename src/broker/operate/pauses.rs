@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use tidegate_model::{Mono, Now, SessionKey};
 
 use crate::dispatch::Dispatcher;
+use crate::session::Session;
 
 /// How long a session is paused after the last step of an operator's work, in milliseconds.
 const PAUSE_MILLIS: u64 = 5_000;
@@ -25,9 +26,9 @@ impl Pauses {
 
     /// Keeps a bridge from getting messages while an operator works on its queue. `true`: the pause is new,
     /// and the connection is to be closed, so that the bridge returns its deliveries.
-    pub(super) fn pause(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) -> bool {
+    pub(super) fn pause(&mut self, session: &mut Session, key: SessionKey, now: Now) -> bool {
         let until = now.mono.plus_millis(PAUSE_MILLIS);
-        let before = dispatcher.sessions[key].pause(until);
+        let before = session.pause(until);
         if let Some(before) = before {
             self.0.remove(&(before, key));
         }

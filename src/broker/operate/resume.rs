@@ -78,7 +78,7 @@ impl Broker {
         };
 
         let selection = ResolvedQueues::of(name, self.dispatcher.session_queues())?;
-        let mut left = selection.waiting(&self.dispatcher);
+        let mut left = selection.waiting(self.dispatcher.view());
         match (next, &cursor.stay) {
             (None, Some((_, why))) if is_move && done == 0 => return Err(why.clone()),
             // Report a finished purge as complete: the messages that stay were sent to a subscriber, and are

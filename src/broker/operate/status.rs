@@ -11,9 +11,9 @@ use tidegate_model::storage::footprint::{DiskShare, QueueCrowd};
 use tidegate_model::{ConnId, Mono, Now, SessionExpiry, Wall};
 
 use crate::Broker;
-use crate::DiskSpace;
 use crate::dispatch::classes::is_memory_group;
 use crate::dispatch::observe::stats::BrokerStats;
+use crate::dispatch::space::DiskSpace;
 use crate::session::Session;
 
 /// The current sizes of the broker's tables and queues.
@@ -80,8 +80,6 @@ pub struct SessionStatus<'a> {
     pub in_flight: u16,
     /// The number of QoS 2 messages that the client has sent and not released.
     pub inbound: usize,
-    /// The number of QoS 0 messages that were dropped because the client was offline or too slow.
-    pub dropped_qos0: u64,
     /// The number of messages in the session's own queue.
     pub queued: u64,
     /// The total size of the messages in the session's own queue.
@@ -114,7 +112,7 @@ pub struct SessionBacklog {
 impl Broker {
     /// The broker's counters since the start.
     pub fn stats(&self) -> &BrokerStats {
-        &self.view().stats
+        self.view().stats
     }
 
     /// Computes the gauges. This visits every queue and session, so do not call it in each turn.
@@ -285,7 +283,6 @@ impl Broker {
             subscriptions: session.subscriptions().len() + session.consumer_count(),
             in_flight: session.in_flight().count(),
             inbound: session.inbound().len(),
-            dropped_qos0: session.dropped_qos0(),
             queued: queue.messages(),
             queued_bytes: queue.bytes(),
             waiting_since: self.view().oldest_of(queue),

@@ -11,7 +11,7 @@ use tidegate_model::{ConnId, DeliveryOptions, Message, MessageHead, Now, Qos, Se
 
 use crate::Broker;
 use crate::dispatch::Dispatcher;
-use crate::topics::is_sys;
+use crate::topics::{is_sys, without_share};
 
 /// Subscriptions that wait for their first values; more get them with the next interval.
 const ASKS_MAX: usize = 256;
@@ -115,13 +115,7 @@ impl SysTopics {
             if dispatcher.view().access.rejects_characters_of(topic) {
                 continue;
             }
-            let head = MessageHead {
-                qos: Qos::AtMostOnce,
-                retain: true,
-                published: now.wall,
-                expires: None,
-                properties: None,
-            };
+            let head = MessageHead { retain: true, published: now.wall, ..MessageHead::default() };
             let message = Message::new(topic, payload.as_bytes(), head);
             for ask in &due {
                 send_requested_value(dispatcher, ask, &message);
@@ -159,10 +153,7 @@ fn send_requested_value(dispatcher: &mut Dispatcher, ask: &SysRequest, message: 
 
 /// Whether the filter, shared or not, selects topics below `$SYS`.
 pub(crate) fn is_sys_filter(text: &str) -> bool {
-    let filter = match text.strip_prefix("$share/") {
-        Some(rest) => rest.split_once('/').map_or("", |(_, filter)| filter),
-        None => text,
-    };
+    let filter = without_share(text);
     filter == "$SYS" || is_sys(filter)
 }
 

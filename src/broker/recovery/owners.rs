@@ -5,12 +5,10 @@ use tidegate_model::storage::{RecoveredQueue, RowSpace};
 use tidegate_model::{Now, QueueId, QueueKey, SessionKey, SharedSort, topic};
 
 use super::{RestoreError, stored_filter};
-use crate::dates::plan_session_end;
 use crate::dispatch::Dispatcher;
 use crate::queue::group::Group;
 use crate::queue::{Queue, QueueOwner};
 use crate::session::rows::{BadRow, SessionRow, decode_group, decode_named};
-use crate::session::{Session, owner_rows};
 
 /// The recovered queues while the rows are restored.
 pub(super) struct QueueOwners {
@@ -54,7 +52,7 @@ impl QueueOwners {
         let queue = self.queue(dispatcher, row.queue, QueueOwner::Session(key), client_id)?;
         let was_connected = row.connected;
         self.sessions.insert(row.queue, key);
-        restore_session(dispatcher, client_id, row, queue, self.now);
+        dispatcher.restore_session(client_id, row, queue, self.now);
         if was_connected {
             dispatcher.sessions[key].store_row(&mut dispatcher.journal);
             dispatcher.journal.split_point();
@@ -106,31 +104,5 @@ impl QueueOwners {
         let mut queue = Queue::recovered(owner, serial, &found, dispatcher.limits_of(owner, name));
         queue.wait_at_least_since(self.now.wall);
         Ok(dispatcher.add_queue(name, queue))
-    }
-}
-
-/// Adds the offline session that `row` describes, and starts its expiry timer. `queue` must have been
-/// created for the next session key.
-pub(crate) fn restore_session(
-    dispatcher: &mut Dispatcher,
-    client_id: &str,
-    row: SessionRow,
-    queue: QueueKey,
-    now: Now,
-) {
-    let key = dispatcher.sessions.next_key();
-    let tail = dispatcher.queues[queue].tail();
-    let session = Session::restore(client_id.into(), row, queue, tail, &dispatcher.pools, now.wall);
-    dispatcher.sessions.insert(session);
-    plan_session_end(dispatcher, key, now);
-}
-
-/// Restores that a session's owner has logged in by password. Ignores other kinds of rows.
-pub(super) fn restore_method(dispatcher: &mut Dispatcher, key: &[u8], value: &[u8]) {
-    let Some((client_id, user)) = owner_rows::read_password(key, value) else { return };
-    let session = dispatcher.sessions.of_client(client_id);
-    if !session.is_some_and(|session| dispatcher.sessions[session].restore_method(&user)) {
-        // Delete the row: its session no longer exists, or belongs to another user.
-        dispatcher.journal.delete_leftover(RowSpace::Broker, key.into());
     }
 }

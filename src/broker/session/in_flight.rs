@@ -53,6 +53,11 @@ pub struct RedeliveryCopy {
 }
 
 impl RedeliveryCopy {
+    /// A copy that is with no consumer of a named queue.
+    pub(crate) fn new(message: Message, options: DeliveryOptions, redeliveries: u32) -> Self {
+        Self { message, options, consumer: None, redeliveries, number: 0 }
+    }
+
     /// The bytes that the message is charged in the memory budget of queues.
     #[inline]
     pub fn memory(&self) -> usize {

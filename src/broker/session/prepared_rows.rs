@@ -15,9 +15,10 @@ use tidegate_model::varint::{put_varint, take_varint};
 use tidegate_model::{DeliveryOptions, Message, QueueId, Seq, Wall};
 
 use super::in_flight::RedeliveryCopy;
-use super::rows::BadRow;
+use super::rows::{BadRow, versioned};
 
 const VERSION: u8 = 1;
+
 const PUBLISHES: u8 = 1;
 const SETTLES: u8 = 2;
 const PUBLISHES_QUEUE: u8 = 3;
@@ -35,9 +36,7 @@ pub(crate) enum StoredPart {
 
 /// The key of a part; part 0 is the head.
 pub(crate) fn part_key(number: u32, part: u32) -> Box<[u8]> {
-    let mut key = number.to_be_bytes().to_vec();
-    key.extend_from_slice(&part.to_be_bytes());
-    key.into()
+    [number.to_be_bytes(), part.to_be_bytes()].concat().into()
 }
 
 /// Splits a key into the numbers of the transaction and of the part.
@@ -63,7 +62,7 @@ pub(crate) fn head_row(xid: &str, since: Wall) -> Box<[u8]> {
 /// # Errors
 /// [`BadRow`] if the bytes are malformed.
 pub(crate) fn read_head(value: &[u8]) -> Result<(Box<str>, Wall), BadRow> {
-    let mut input = versioned(value)?;
+    let mut input = versioned(value, VERSION)?;
     let since = Wall(take_varint(&mut input).ok_or(BadRow("transaction's time"))?);
     Ok((name(input)?, since))
 }
@@ -104,7 +103,7 @@ pub(crate) fn staged_row(queue: QueueId, samples: &[Message]) -> Box<[u8]> {
 /// # Errors
 /// [`BadRow`] if the bytes are malformed.
 pub(crate) fn read_part(value: &[u8]) -> Result<StoredPart, BadRow> {
-    match versioned(value)? {
+    match versioned(value, VERSION)? {
         [PUBLISHES, record @ ..] => Ok(StoredPart::Publish(message(record)?)),
         [SETTLES, how, input @ ..] => {
             let mut input = input;
@@ -112,8 +111,7 @@ pub(crate) fn read_part(value: &[u8]) -> Result<StoredPart, BadRow> {
             let seq = take_varint(&mut input).ok_or(BadRow("transaction's place"))?;
             let redeliveries = take_u32(&mut input)?;
             let options = DeliveryOptions::decode(&mut input).map_err(|bad| BadRow(bad.0))?;
-            let redelivery_copy =
-                RedeliveryCopy { message: message(input)?, options, consumer: None, redeliveries, number: 0 };
+            let redelivery_copy = RedeliveryCopy::new(message(input)?, options, redeliveries);
             Ok(StoredPart::Settle(*how, QueueId(queue), seq, redelivery_copy))
         }
         [PUBLISHES_QUEUE, input @ ..] => {
@@ -144,16 +142,9 @@ pub(crate) fn decision_row(xid: &str, committed: bool) -> Box<[u8]> {
 /// # Errors
 /// [`BadRow`] if the bytes are malformed.
 pub(crate) fn read_decision(value: &[u8]) -> Result<(Box<str>, bool), BadRow> {
-    match versioned(value)? {
+    match versioned(value, VERSION)? {
         [committed, rest @ ..] => Ok((name(rest)?, *committed != 0)),
         [] => Err(BadRow("decision")),
-    }
-}
-
-fn versioned(value: &[u8]) -> Result<&[u8], BadRow> {
-    match value.split_first() {
-        Some((&VERSION, rest)) => Ok(rest),
-        _ => Err(BadRow("unknown version")),
     }
 }
 
@@ -178,13 +169,7 @@ mod tests {
     #[test]
     fn parts_heads_and_decisions_round_trip_and_cut_ones_are_refused_without_a_panic() {
         let message = Message::new("$queue/a", b"x", MessageHead::default());
-        let redelivery_copy = RedeliveryCopy {
-            message: message.clone(),
-            options: DeliveryOptions::default(),
-            consumer: None,
-            redeliveries: 3,
-            number: 0,
-        };
+        let redelivery_copy = RedeliveryCopy::new(message.clone(), DeliveryOptions::default(), 3);
         let rows = [
             head_row("xid", Wall(7)),
             publish_row(&message),

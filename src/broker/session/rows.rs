@@ -103,7 +103,7 @@ impl SessionRow {
     /// # Errors
     /// [`BadRow`] if the bytes are malformed.
     pub(crate) fn decode(mut input: &[u8]) -> Result<Self, BadRow> {
-        take_version(&mut input)?;
+        input = versioned(input, VERSION)?;
         let queue = take_u32(&mut input, "session's queue")?;
         let expiry = match take(&mut input, "session's expiry")? {
             0 => SessionExpiry::WithConnection,
@@ -276,7 +276,7 @@ pub(crate) fn encode_named(queue: QueueId, mark: Seq) -> Box<[u8]> {
 /// # Errors
 /// [`BadRow`] if the bytes are malformed.
 pub(crate) fn decode_named(mut value: &[u8]) -> Result<(QueueId, Seq), BadRow> {
-    take_version(&mut value)?;
+    value = versioned(value, VERSION)?;
     let queue = take_u32(&mut value, "named queue's number").map(QueueId)?;
     Ok((queue, take(&mut value, "named queue's mark")?))
 }
@@ -310,7 +310,7 @@ pub(crate) fn will_message(will: &Will, wall: Wall) -> Message {
 /// # Errors
 /// [`BadRow`] if the bytes are malformed.
 pub(crate) fn decode_will(mut value: &[u8]) -> Result<(Will, bool), BadRow> {
-    take_version(&mut value)?;
+    value = versioned(value, VERSION)?;
     let delay_secs = take_u32(&mut value, "will's delay")?;
     let expiry = take(&mut value, "will's expiry")?;
     let message = Message::decode(&Bytes::copy_from_slice(value)).map_err(|bad| BadRow(bad.0))?;
@@ -329,14 +329,9 @@ pub(crate) fn decode_will(mut value: &[u8]) -> Result<(Will, bool), BadRow> {
     Ok((will, message.published() > Wall(0)))
 }
 
-fn take_version(input: &mut &[u8]) -> Result<(), BadRow> {
-    match input.split_first() {
-        Some((&VERSION, rest)) => {
-            *input = rest;
-            Ok(())
-        }
-        _ => Err(BadRow("unknown version")),
-    }
+/// The rest of a row, which must begin with `version`.
+pub(super) fn versioned(value: &[u8], version: u8) -> Result<&[u8], BadRow> {
+    value.strip_prefix(&[version]).ok_or(BadRow("unknown version"))
 }
 
 fn take(input: &mut &[u8], what: &'static str) -> Result<u64, BadRow> {

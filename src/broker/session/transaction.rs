@@ -114,15 +114,17 @@ impl Transaction {
     /// Marks the transaction as rejected if the new `rights` forbid one of its messages, or if not all its
     /// topics are known.
     pub(crate) fn check_rights(&mut self, rights: &Rights) {
-        let is_denied = |action: &PendingAction| match action {
-            PendingAction::Publish(message) => !rights.write(message.topic()).allowed,
-            PendingAction::Settle { .. } => false,
-        };
-        if self.actions.iter().any(is_denied)
+        if self.messages().any(|message| !rights.write(message.topic()).allowed)
             || self.staged.as_ref().is_some_and(|staged| !staged.is_allowed(rights))
         {
             self.rejected.get_or_insert(TransactOutcome::Rejected(PublishOutcome::NotAuthorized));
         }
+    }
+
+    /// The transaction's messages in memory, and the samples of those in the store.
+    pub(crate) fn planned_messages(&self) -> impl Iterator<Item = &Message> {
+        let staged = self.staged.iter().flat_map(|staged| &staged.topics);
+        self.messages().chain(staged)
     }
 }
 

@@ -116,8 +116,9 @@ fn a_queue_whose_window_was_cut_down_goes_on_from_the_store() {
         rig.publish(conn, "t", &n.to_string(), Qos::AtLeastOnce, n + 1);
     }
     assert!(!rig.queue("a").spilled);
-    rig.broker.dispatcher.budget = crate::queue::cache::MemoryBudget::new(1);
-    rig.broker.dispatcher.budget.add(rig.queue("a").in_memory_bytes, false);
+    let mut budget = crate::queue::cache::MemoryBudget::new(1);
+    budget.add(rig.queue("a").in_memory_bytes, false);
+    rig.broker.dispatcher.set_budget(budget);
     rig.broker.dispatcher.reclaim(1);
     assert!(rig.queue("a").spilled);
     rig.broker.set_congested(conn, false, rig.now());

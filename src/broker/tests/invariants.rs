@@ -64,7 +64,7 @@ fn a_queue_that_ends_while_its_page_is_read_frees_the_memory_for_that_page() {
     rig.broker.store_event(StoreEvent::Page(page), rig.now());
     rig.settle_store();
 
-    let budget = &rig.broker.dispatcher.budget;
+    let budget = rig.broker.view().budget;
     assert_eq!(budget.free(false), budget.bytes_max());
 }
 
@@ -101,7 +101,7 @@ fn a_slow_clean_session_on_a_full_disk_costs_a_quick_one_no_message() {
         for (topic, messages) in [("slow", 200), ("quick", 4)] {
             for _ in 0..messages {
                 rig.publish(publisher, topic, &text, ONE, 1);
-                assert!(rig.broker.dispatcher.budget.used() <= MEMORY_BYTES, "{overflow:?}");
+                assert!(rig.broker.view().budget.used() <= MEMORY_BYTES, "{overflow:?}");
             }
         }
         assert_eq!(rig.drain(quick).len(), 4, "{overflow:?}");

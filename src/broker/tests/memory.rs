@@ -315,6 +315,6 @@ fn queues_are_not_paused_while_all_their_workers_are_busy() {
         }
     }
     rig.advance_secs(40);
-    assert!(rig.broker.dispatcher.budget.is_at_ceiling());
+    assert!(rig.broker.view().budget.is_at_ceiling());
     assert_eq!(paused_secs(&rig), None);
 }

@@ -117,7 +117,7 @@ fn empty_queues_do_not_use_up_the_memory_of_subscriptions() {
     for sensor in 0..20 {
         rig.subscribe(dashboard, &format!("sensors/{sensor}"), Qos::AtLeastOnce);
     }
-    assert_eq!(rig.broker.dispatcher.subscriptions, 20);
+    assert_eq!(rig.broker.view().subscriptions, 20);
 }
 
 #[test]

@@ -15,7 +15,9 @@ use tidegate_model::storage::RowSpace;
 
 use super::Transactions;
 use super::prepared::{DECISIONS_MAX, PreparedAction};
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{CoreView, Dispatcher};
+use crate::journal::Journal;
+use crate::session::Session;
 use crate::session::owner_rows::{read_transaction, transaction_key, user_row};
 
 /// A client has decided a prepared transaction, or tried to.
@@ -47,23 +49,16 @@ impl TransactionOwners {
         self.users.insert(number, user);
     }
 
-    pub(super) fn remove(&mut self, dispatcher: &mut Dispatcher, number: u32) {
+    pub(super) fn remove(&mut self, journal: &mut Journal, number: u32) {
         if self.users.remove(&number).is_some() {
-            dispatcher.journal.delete(RowSpace::Broker, transaction_key(number));
+            journal.delete(RowSpace::Broker, transaction_key(number));
         }
     }
 
-    pub(super) fn record(
-        &mut self,
-        dispatcher: &Dispatcher,
-        key: SessionKey,
-        xid: &str,
-        commit: bool,
-        is_allowed: bool,
-    ) {
+    pub(super) fn record(&mut self, session: &Session, xid: &str, commit: bool, is_allowed: bool) {
         if self.decisions.len() < DECISIONS_MAX {
-            let client = dispatcher.sessions[key].client_id().clone();
-            let user = dispatcher.sessions[key].user().cloned();
+            let client = session.client_id().clone();
+            let user = session.user().cloned();
             self.decisions.push(ClientDecision { xid: xid.into(), client, user, commit, is_allowed });
         }
     }
@@ -72,28 +67,22 @@ impl TransactionOwners {
 impl Transactions {
     /// Whether the session's client may commit or roll back `xid`. Any client may ask about a transaction
     /// that is not prepared.
-    pub(super) fn may_decide(
-        &self,
-        dispatcher: &Dispatcher,
-        key: SessionKey,
-        xid: &str,
-        commit: bool,
-    ) -> bool {
+    pub(super) fn may_decide(&self, view: CoreView<'_>, key: SessionKey, xid: &str, commit: bool) -> bool {
         let Some(prepared) = self.prepared.open.get(xid) else { return true };
         let owner = self.owners.users.get(&prepared.number);
-        if owner.is_some() && owner != dispatcher.sessions[key].user() {
+        if owner.is_some() && owner != view.sessions[key].user() {
             return false;
         }
         // Let the owner always roll back, even after losing its rights.
         if owner.is_some() && !commit {
             return true;
         }
-        let Some(rights) = dispatcher.sessions[key].rights() else { return true };
+        let Some(rights) = view.sessions[key].rights() else { return true };
         let is_allowed = |part: &PreparedAction| match part {
             PreparedAction::Publish(message) => rights.write(message.topic()).allowed,
             PreparedAction::Settle(..) if owner.is_some() => true,
             PreparedAction::Settle(slot, _) => {
-                let group = dispatcher.groups.named_queue_of(slot, &dispatcher.queues);
+                let group = view.groups.named_queue_of(slot, view.queues);
                 group.is_none_or(|group| rights.reads_all(group.filter()))
             }
         };
@@ -107,10 +96,10 @@ impl Transactions {
     }
 
     /// Deletes the owner rows that have outlived their transactions.
-    pub(crate) fn delete_leftover_owners(&mut self, dispatcher: &mut Dispatcher) {
+    pub(crate) fn delete_leftover_owners(&mut self, journal: &mut Journal) {
         let open: BTreeSet<u32> = self.prepared.open.values().map(|prepared| prepared.number).collect();
         for (number, _) in self.owners.users.iter().filter(|(number, _)| !open.contains(*number)) {
-            dispatcher.journal.delete_leftover(RowSpace::Broker, transaction_key(*number));
+            journal.delete_leftover(RowSpace::Broker, transaction_key(*number));
         }
         self.owners.users.retain(|number, _| open.contains(number));
     }

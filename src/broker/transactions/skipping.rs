@@ -6,7 +6,7 @@
 use tidegate_model::storage::RowSpace;
 use tidegate_model::{DropCause, QueueId};
 
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{CoreView, Dispatcher};
 use crate::origin::SkippingQueues;
 
 /// The key prefix of the rows. The ID of the transaction's own queue follows, and the value has those of the others.
@@ -23,11 +23,11 @@ pub(super) fn delete(dispatcher: &mut Dispatcher, transaction: QueueId) {
 }
 
 /// Reads a row of [`RowSpace::Broker`]. `None`: it is of another kind.
-pub(super) fn read(dispatcher: &Dispatcher, key: &[u8], value: &[u8]) -> Option<(QueueId, SkippingQueues)> {
+pub(super) fn read(view: CoreView<'_>, key: &[u8], value: &[u8]) -> Option<(QueueId, SkippingQueues)> {
     let transaction = QueueId(u32::from_be_bytes(key.strip_prefix(ROW)?.try_into().ok()?));
     let ids = value.as_chunks().0.iter().map(|id| QueueId(u32::from_be_bytes(*id)));
-    let queues = ids.filter_map(|id| dispatcher.queues.by_id().get(&id));
-    let skipping = queues.map(|key| (dispatcher.queues.reference(*key), DropCause::QueueFull));
+    let queues = ids.filter_map(|id| view.queues.by_id().get(&id));
+    let skipping = queues.map(|key| (view.queues.reference(*key), DropCause::QueueFull));
     Some((transaction, skipping.collect()))
 }
 

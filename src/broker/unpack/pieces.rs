@@ -165,7 +165,7 @@ impl IncompleteMessages {
         dispatcher.journal.delete(RowSpace::Broker, row_key(message.queue));
         dispatcher.journal.delete_queue(message.queue);
         // Wake the waiting packs: the last piece of another message may wait for room in the cache.
-        dispatcher.budget.make_room();
+        dispatcher.wake_publishers();
     }
 
     /// Discards the messages that have had no piece for too long, at [`Timer::Pieces`].
@@ -176,7 +176,7 @@ impl IncompleteMessages {
         }
         if !self.incomplete.is_empty() {
             // Wake the packs that wait for the cache, since cached pieces may have become evictable.
-            dispatcher.budget.make_room();
+            dispatcher.wake_publishers();
             self.set_timer(dispatcher, now);
         }
     }
@@ -204,7 +204,7 @@ impl IncompleteMessages {
         if cache.bytes.len() != *len {
             self.discard(dispatcher, &key);
         }
-        dispatcher.budget.make_room();
+        dispatcher.wake_publishers();
     }
 
     /// Restores an incomplete message from its row. `None`: the row cannot be read, or its queue lacks

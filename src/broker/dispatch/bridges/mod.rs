@@ -9,13 +9,15 @@ use smallvec::SmallVec;
 use tidegate_model::api::OutflowReport;
 use tidegate_model::bridge::is_fleet_response;
 use tidegate_model::bridge::ledger::Inflow;
-use tidegate_model::{ClientEvent, DeliveryOptions, DropCause, Message, Now, Outflow, SessionKey};
-use tidegate_model::{DeliveryId, topic};
+use tidegate_model::{
+    ClientEvent, DeliveryId, DeliveryOptions, DropCause, Message, Now, Outflow, SessionKey, topic,
+};
 
 use super::Dispatcher;
 use super::deliver::acks::AckOutcome;
 use super::deliver::qos0_delivery;
 use super::named::dead_letters::{DeadLetterOutcome, DeadLetterReason};
+use crate::dispatch::CoreView;
 use crate::journal::CommitPoint;
 use crate::placement::ShardPlacements;
 use crate::retained::Qos0Deferral;
@@ -155,7 +157,7 @@ impl Dispatcher {
         // Make a dead letter of a job that has expired at the bridge, if its named queue keeps expired jobs.
         if *outflow == Outflow::Expired
             && let Some(DeliverySlot { queue, redelivery_copy: Some(redelivery_copy), .. }) =
-                self.job_in_flight(key, *id)
+                self.view().job_in_flight(key, *id)
             && self.enqueue_dead_letter(queue, &redelivery_copy, DeadLetterReason::Expired, now)
                 == DeadLetterOutcome::Enqueued
         {
@@ -163,10 +165,12 @@ impl Dispatcher {
         }
         self.settle(key, *id, *outflow, now)
     }
+}
 
+impl CoreView<'_> {
     /// The session's delivery `id`, if it comes from a named queue.
-    pub(crate) fn job_in_flight(&self, key: SessionKey, id: DeliveryId) -> Option<DeliverySlot> {
+    pub(crate) fn job_in_flight(self, key: SessionKey, id: DeliveryId) -> Option<DeliverySlot> {
         let slot = self.sessions[key].in_flight().get(id);
-        slot.filter(|slot| self.groups.named_queue_of(slot, &self.queues).is_some()).cloned()
+        slot.filter(|slot| self.groups.named_queue_of(slot, self.queues).is_some()).cloned()
     }
 }

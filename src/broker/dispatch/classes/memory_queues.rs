@@ -6,7 +6,7 @@
 //! subscription keep one order for all their messages, so they store these like others.
 
 use tidegate_model::{
-    DropCause, Durability, GroupKey, Message, Now, Overflow, Qos, QueueKey, QueueLimits, Seq, SessionKey,
+    DropCause, GroupKey, Message, Now, Overflow, Qos, QueueKey, QueueLimits, Seq, SessionKey,
     SubscribeOptions,
 };
 
@@ -24,24 +24,13 @@ const MEMORY_PREFIX: &str = "$memory/";
 
 impl Dispatcher {
     /// Whether this topic's messages are stored on disk, and up to which fill level.
-    pub(crate) fn storage_of(&mut self, topic: &str) -> TopicStorage {
+    pub(in crate::dispatch) fn storage_of(&mut self, topic: &str) -> TopicStorage {
         self.classes.storage_of(topic, &mut self.router)
-    }
-
-    /// The durability that the topic rules give to this topic.
-    pub(crate) fn durability_of(&mut self, topic: &str) -> Durability {
-        self.classes.durability_of(topic, &mut self.router)
-    }
-
-    /// Makes sessions deliver their stored messages first if the topic rules have changed since the previous
-    /// run, whose hash of them is `stored`.
-    pub(crate) fn compare_rules(&mut self, stored: Option<u64>) {
-        self.classes.compare_rules(stored, &mut self.sessions, &self.queues, &mut self.journal);
     }
 
     /// Creates the queue for `memory` topics, if missing, in each session that `routes` reach with QoS 1 or
     /// 2.
-    pub(crate) fn make_memory_queues(&mut self, routes: &[Route]) {
+    pub(in crate::dispatch) fn make_memory_queues(&mut self, routes: &[Route]) {
         for route in routes {
             if let Sink::Session(key) = route.sink
                 && route.grant.qos != Qos::AtMostOnce
@@ -52,7 +41,7 @@ impl Dispatcher {
     }
 
     /// Creates the session's queue for topics with the durability `memory`, unless it has one.
-    pub(crate) fn make_memory_queue(&mut self, session: SessionKey) {
+    pub(in crate::dispatch) fn make_memory_queue(&mut self, session: SessionKey) {
         if self.sessions[session].memory_group().is_some() {
             return;
         }
@@ -77,16 +66,9 @@ impl Dispatcher {
         self.sessions[session].attach_memory_group(key);
     }
 
-    /// Removes the memory queue of a session that ends, with its messages.
-    pub(crate) fn end_memory_queue(&mut self, key: SessionKey, now: Now) {
-        if let Some(group) = self.sessions[key].detach_memory_group() {
-            self.leave_group(key, group, None, now);
-        }
-    }
-
     /// Makes room for `message` in a queue for `memory` topics: first by evicting cached messages of stored
     /// queues, then by dropping the queue's own oldest messages.
-    pub(crate) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {
+    pub(in crate::dispatch) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {
         let added = added_memory(message);
         if !self.budget.has_room(added) {
             self.reclaim(added);
@@ -95,7 +77,7 @@ impl Dispatcher {
     }
 
     /// Delivers from a session's queue for `memory` topics while the client has room for more in flight.
-    pub(crate) fn pump_memory(&mut self, key: GroupKey, now: Now) {
+    pub(in crate::dispatch) fn pump_memory(&mut self, key: GroupKey, now: Now) {
         let group = &self.groups[key];
         let Some(session) = group.members().first().map(|member| member.session) else { return };
         let queue = group.queue();
@@ -151,13 +133,7 @@ impl Dispatcher {
             return;
         };
         let redeliveries = if seq < handed_to { 1 } else { 0 };
-        let redelivery_copy = RedeliveryCopy {
-            message: message.clone(),
-            options: options.clone(),
-            consumer: None,
-            redeliveries,
-            number: 0,
-        };
+        let redelivery_copy = RedeliveryCopy::new(message.clone(), options.clone(), redeliveries);
         self.budget.add_unsettled(redelivery_copy.memory());
         let redelivery_copy = Some(Box::new(redelivery_copy));
         let after = self.queues[key].joined(seq);
@@ -169,7 +145,7 @@ impl Dispatcher {
 
     /// Frees memory by dropping the oldest quarter of the largest unstored queue, but only if that queue is
     /// for topics with the durability `memory`. Returns `false` otherwise.
-    pub(crate) fn reclaim_in_memory(&mut self) -> bool {
+    pub(in crate::dispatch) fn reclaim_in_memory(&mut self) -> bool {
         let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
         let largest = volatile.map(|(key, queue)| (queue.cache_memory(), key)).max();
         let Some((memory, key)) = largest else { return false };

@@ -136,7 +136,7 @@ impl Dispatcher {
 
     /// Ends the delays of a durable subscription whose connection is gone. Its next one begins at the front of
     /// the queue, and counts the failures anew.
-    pub(crate) fn end_delays_of(&mut self, session: SessionKey) {
+    pub(in crate::dispatch) fn end_delays_of(&mut self, session: SessionKey) {
         let own = self.sessions[session].queue();
         self.rereads.forget(own, &mut self.timers);
         // Clear the out-of-turn marks of the messages in flight, which a reread may have set.
@@ -172,6 +172,7 @@ impl Dispatcher {
 
 impl<'a> CoreView<'a> {
     /// The number of the queue's messages in flight to consumers or in prepared transactions.
+    #[inline]
     pub(crate) fn in_flight_from(self, key: QueueKey) -> u32 {
         self.queues[key].unsettled() - self.delays.count(key)
     }
@@ -185,6 +186,7 @@ impl<'a> CoreView<'a> {
     }
 
     /// The queue's first delayed message from `from` on, unless an earlier one waits in memory or in the store.
+    #[inline]
     pub(crate) fn delayed_in_turn(self, key: QueueKey, from: Seq) -> Option<(Seq, &'a RedeliveryCopy)> {
         let (seq, redelivery_copy) = self.delays.next(key, from)?;
         let queue = &self.queues[key];

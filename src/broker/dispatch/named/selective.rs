@@ -42,7 +42,7 @@ impl Dispatcher {
 
     /// Requests messages from the store for the queue's browsers and consumers with a selector, if they have
     /// seen all that are in memory.
-    pub(crate) fn request_scan_page(&mut self, queue: QueueKey) {
+    pub(in crate::dispatch) fn request_scan_page(&mut self, queue: QueueKey) {
         let conditions = DeliveryConditions::new(&self.sessions, &self.budget, &self.calendar, &self.limits)
             .with_pause(self.delays.is_blocked(queue));
         if let Some(key) = self.queues[queue].owner().group()
@@ -54,7 +54,7 @@ impl Dispatcher {
 
     /// Delivers from a page of stored messages to the browsers and the consumers with a selector for which it
     /// was read.
-    pub(crate) fn scan_page(&mut self, key: GroupKey, page: Page, now: Now) {
+    pub(in crate::dispatch) fn scan_page(&mut self, key: GroupKey, page: Page, now: Now) {
         let queue = self.groups[key].queue();
         let from = page.from;
         let next = page.next;

@@ -24,6 +24,11 @@ pub(crate) struct RejectionReason {
 }
 
 impl RejectionReason {
+    /// There was no room. `lack` is what to watch for more.
+    pub(crate) fn no_room(cause: RejectionCause, detail: String, lack: Option<RoomShortage>) -> Self {
+        Self { cause, detail, lack, topic: None }
+    }
+
     /// The ACL has denied `topic`. `reason` follows it in the sentence.
     pub(crate) fn denied(cause: RejectionCause, topic: &str, reason: &str) -> Self {
         Self { cause, detail: format!("{topic}{reason}"), lack: None, topic: Some(topic.into()) }

@@ -86,12 +86,7 @@ impl CoreView<'_> {
         let topic = shortened(message.topic());
         let full_store = || {
             let detail = format!("{topic}: the disk is full");
-            RejectionReason {
-                cause: RejectionCause::DiskFull,
-                detail,
-                lack: Some(RoomShortage::Disk),
-                topic: None,
-            }
+            RejectionReason::no_room(RejectionCause::DiskFull, detail, Some(RoomShortage::Disk))
         };
 
         match rejection {
@@ -124,7 +119,7 @@ impl CoreView<'_> {
                     if whose.starts_with("the queue ") { whose } else { format!("the queue of {whose}") };
                 let detail = format!("{topic}: {name} is full, {waiting} in it");
                 let lack = Some(RoomShortage::Queue { queue: key, messages: queue.messages() });
-                RejectionReason { cause: RejectionCause::QueueFull, detail, lack, topic: None }
+                RejectionReason::no_room(RejectionCause::QueueFull, detail, lack)
             }
             NoRoomCause::Disk(shortage) => {
                 let filter = self.classes.rule(rule_index).map_or("", |rule| &rule.filter);
@@ -134,12 +129,7 @@ impl CoreView<'_> {
                     bytes: claim.size,
                     disk_part: claim.disk_part,
                 });
-                RejectionReason {
-                    cause: RejectionCause::DiskFull,
-                    detail: format!("{topic}: {why}"),
-                    lack,
-                    topic: None,
-                }
+                RejectionReason::no_room(RejectionCause::DiskFull, format!("{topic}: {why}"), lack)
             }
         }
     }
@@ -161,12 +151,7 @@ impl CoreView<'_> {
             return (RejectionCause::RetainedTooLarge, detail).into();
         }
         let lack = self.retained.lack_for(message);
-        RejectionReason {
-            cause: RejectionCause::RetainedFull,
-            detail: message.topic().to_owned(),
-            lack,
-            topic: None,
-        }
+        RejectionReason::no_room(RejectionCause::RetainedFull, message.topic().to_owned(), lack)
     }
 
     /// Whether there is room again where a rejected message has found none.

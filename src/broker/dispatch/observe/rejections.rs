@@ -108,7 +108,7 @@ impl Dispatcher {
 
     /// Records for operators that a named queue has stopped, if none of its consumers may read its first message.
     #[cold]
-    pub(crate) fn record_denied_front(&mut self, key: GroupKey) {
+    pub(in crate::dispatch) fn record_denied_front(&mut self, key: GroupKey) {
         let group = &self.groups[key];
         let Some(front) = self.queues[group.queue()].front() else { return };
         let Some(session) = group.stopped_by_acl(front, &self.sessions) else { return };

@@ -140,9 +140,14 @@ impl Dispatcher {
         }
     }
 
+    /// Lets the commands that wait for room be tried again.
+    pub(crate) fn wake_publishers(&mut self) {
+        self.budget.make_room();
+    }
+
     /// The queues that a message on `topic` would join. An invalid topic has none.
     pub(crate) fn queues_of_topic(&mut self, topic: &str) -> Vec<QueueKey> {
-        if !self.topic_is_valid(topic, false) {
+        if !self.view().topic_is_valid(topic, false) {
             return Vec::new();
         }
         let (routes, rule_index) = self.router.route_and_rule(topic);
@@ -259,7 +264,7 @@ impl Dispatcher {
     /// Updates the consumer's grace, and pauses or resumes the queue's publishers as needed, after the consumer has
     /// connected, or has acknowledged or received a message.
     #[inline]
-    pub(crate) fn on_consumer_progress(&mut self, key: QueueKey, now: Now) {
+    pub(in crate::dispatch) fn on_consumer_progress(&mut self, key: QueueKey, now: Now) {
         self.update_grace(key, now.mono);
         let owners = QueueOwnerView::new(&self.sessions, &self.groups);
         self.flow.on_progress(key, &mut self.queues[key], &self.budget, owners, now.mono);

@@ -148,7 +148,7 @@ impl Dispatcher {
 
     /// Delivers a message from a queue with QoS 0, after the session's earlier deliveries and after the disk
     /// write `joined`, which put the message into that queue.
-    pub(crate) fn deliver_unqueued_after(
+    pub(in crate::dispatch) fn deliver_unqueued_after(
         &mut self,
         joined: CommitPoint,
         key: SessionKey,

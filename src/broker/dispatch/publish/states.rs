@@ -17,11 +17,13 @@ use tidegate_model::{Message, Now, QueueId, QueueKey, SharedSort};
 use super::PlannedCopy;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::classes::TopicStorage;
+use crate::dispatch::ports::Port;
 use crate::dispatch::publish::plan::Planner;
 use crate::journal::AckPolicy;
 use crate::origin::MessageOrigin;
 use crate::queue::QueueRef;
 use crate::queue::overflow::OverflowOutcome;
+use crate::queue::table::Queues;
 use crate::router::{Route, Sink};
 
 /// What a topic's first state takes in the store, in multiples of the message's size: the retained message, the
@@ -36,15 +38,34 @@ pub(crate) struct MissedQueue {
 }
 
 impl MissedQueue {
+    pub(crate) fn of(key: QueueKey, queues: &Queues) -> Self {
+        let persistent_id = if queues[key].is_persistent() { queues[key].id() } else { None };
+        Self { queue: queues.reference(key), persistent_id }
+    }
+
     /// The queue's ID in the store, if it survives a restart.
     pub(crate) fn persistent_id(&self) -> Option<QueueId> {
         self.persistent_id
     }
 }
 
-impl Dispatcher {
+/// The [port](crate::dispatch::ports) of the expected devices.
+pub(crate) trait StatePort: Port {
     /// Whether the disk has room to retain a state. If it has, the caller must retain the state now.
-    pub(crate) fn admit_retained_state(&mut self, message: &Message) -> bool {
+    fn admit_retained_state(&mut self, message: &Message) -> bool;
+
+    /// Retains a state that has been delivered before.
+    fn retain_state(&mut self, message: &Message, now: Now);
+
+    /// Delivers a state, and retains it if it has RETAIN. Returns the queues that had no room for it.
+    fn publish_state(&mut self, message: &Message, now: Now) -> Box<[MissedQueue]>;
+
+    /// Gives a state to those of the `missed` queues that have room now. Returns those that still want it.
+    fn retry_state(&mut self, message: &Message, missed: &[MissedQueue], now: Now) -> Box<[MissedQueue]>;
+}
+
+impl StatePort for Dispatcher {
+    fn admit_retained_state(&mut self, message: &Message) -> bool {
         let (routes, storage) = self.route_state(message);
         if storage.in_memory || self.retained.get(message.topic()).is_some() {
             return true;
@@ -59,8 +80,7 @@ impl Dispatcher {
         )
     }
 
-    /// Retains a state that has been delivered before.
-    pub(crate) fn retain_state(&mut self, message: &Message, now: Now) {
+    fn retain_state(&mut self, message: &Message, now: Now) {
         let (routes, rule_index) = self.router.route_and_rule(message.topic());
         let with_id = self.ids.for_routes(message, &routes, &self.sessions, &self.groups);
         let message = with_id.as_ref().unwrap_or(message);
@@ -71,8 +91,7 @@ impl Dispatcher {
         }
     }
 
-    /// Delivers a state, and retains it if it has RETAIN. Returns the queues that had no room for it.
-    pub(crate) fn publish_state(&mut self, message: &Message, now: Now) -> Box<[MissedQueue]> {
+    fn publish_state(&mut self, message: &Message, now: Now) -> Box<[MissedQueue]> {
         let (routes, storage) = self.route_state(message);
         let plan = self.planner().plan_state(message, &routes, storage);
         let before: Vec<_> = plan
@@ -93,16 +112,10 @@ impl Dispatcher {
 
         // Put subscribers last, so that forgotten sessions cannot crowd out a bridge or a named queue.
         missed.shared_sort_by_key(|key| self.owners().is_subscriber(&self.queues[*key]));
-        missed.into_iter().take(MISSED_QUEUES_MAX).map(|key| self.missed_queue(key)).collect()
+        missed.into_iter().take(MISSED_QUEUES_MAX).map(|key| MissedQueue::of(key, &self.queues)).collect()
     }
 
-    /// Gives a state to those of the `missed` queues that have room now. Returns those that still want it.
-    pub(crate) fn retry_state(
-        &mut self,
-        message: &Message,
-        missed: &[MissedQueue],
-        now: Now,
-    ) -> Box<[MissedQueue]> {
+    fn retry_state(&mut self, message: &Message, missed: &[MissedQueue], now: Now) -> Box<[MissedQueue]> {
         let (mut routes, storage) = self.route_state(message);
         routes.retain(|route| {
             let (_, key) = self.owners().queue_of(route.sink, storage);
@@ -127,12 +140,9 @@ impl Dispatcher {
             .copied()
             .collect()
     }
+}
 
-    /// The missed queue with this ID in the store, unless it is gone.
-    pub(crate) fn restore_missed_queue(&self, id: QueueId) -> Option<MissedQueue> {
-        self.queues.by_id().get(&id).map(|key| self.missed_queue(*key))
-    }
-
+impl Dispatcher {
     fn route_state(&mut self, message: &Message) -> (Vec<Route>, TopicStorage) {
         let (routes, rule_index) = self.router.route_and_rule(message.topic());
         let storage = self.classes.storage(rule_index);
@@ -167,12 +177,6 @@ impl Dispatcher {
     fn gets_resent_value(&self, sink: Sink, message: &Message) -> bool {
         let Sink::Session(key) = sink else { return false };
         self.sessions.get(key).is_some_and(|session| self.retained.resends(session, message.topic()))
-    }
-
-    fn missed_queue(&self, key: QueueKey) -> MissedQueue {
-        let queue = &self.queues[key];
-        let persistent_id = if queue.is_persistent() { queue.id() } else { None };
-        MissedQueue { queue: self.queues.reference(key), persistent_id }
     }
 }
 

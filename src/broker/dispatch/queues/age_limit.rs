@@ -26,7 +26,7 @@ use crate::session::Session;
 impl Dispatcher {
     /// Whether a message of `queue` must not be sent any more, by its own expiry or by the queue's age limit.
     #[inline]
-    pub(crate) fn has_expired(
+    pub(in crate::dispatch) fn has_expired(
         &self,
         queue: &Queue,
         message: &Message,
@@ -52,7 +52,7 @@ impl Dispatcher {
     /// Marks a job or a retained message for the session `key`, so that a bridge does not apply its own age
     /// limit to it.
     #[inline]
-    pub(crate) fn exempt_from_age_max(&self, key: SessionKey, options: &mut DeliveryOptions) {
+    pub(in crate::dispatch) fn exempt_from_age_max(&self, key: SessionKey, options: &mut DeliveryOptions) {
         let session = &self.sessions[key];
         if session.kind().is_bridge() && self.queues[session.queue()].age_secs_max().is_some() {
             options.subscription_ids.get_or_insert_with(|| [EXEMPT_FROM_AGE_MAX].into());

@@ -114,7 +114,7 @@ impl Dispatcher {
 
     /// Schedules the search for expired messages that the queue needs now that `message` has joined it.
     #[inline(always)]
-    pub(crate) fn schedule_expiry_pass(&mut self, key: QueueKey, message: &Message, now: Now) {
+    pub(in crate::dispatch) fn schedule_expiry_pass(&mut self, key: QueueKey, message: &Message, now: Now) {
         if let Some(at) = message.expires() {
             self.plan_pass_by_expiry(key, at, now);
         }
@@ -133,7 +133,7 @@ impl Dispatcher {
     /// Schedules a search for when the new `message` reaches the queue's age limit, if it has one and no earlier
     /// search is planned.
     #[inline(never)]
-    pub(crate) fn plan_pass_by_age(&mut self, key: QueueKey, message: &Message, now: Now) {
+    pub(in crate::dispatch) fn plan_pass_by_age(&mut self, key: QueueKey, message: &Message, now: Now) {
         let queue = &self.queues[key];
         let Some(at) = queue.too_old_at(message.published(), &self.calendar) else { return };
         // Return early if a search is already planned for an older message, which is nearly always so.
@@ -194,7 +194,7 @@ impl Dispatcher {
     /// needed. Stops at the first unexpired message, and schedules the next search for its expiry. It steps over
     /// the messages of a small queue, and with an [age limit](super::age_limit) over a bridge's copies of retained
     /// messages.
-    pub(crate) fn continue_pass(&mut self, key: QueueKey, now: Now) {
+    pub(in crate::dispatch) fn continue_pass(&mut self, key: QueueKey, now: Now) {
         if self.queues[key].pass != ExpiryPass::Reading {
             return;
         }

@@ -34,7 +34,7 @@ impl Dispatcher {
     /// Writes a memory-only queue to the store, and gives its messages new sequence numbers. A session's own
     /// deliveries in flight are not written, since they end with its connection. With `scratch` the copy only
     /// saves memory, and does not survive a restart.
-    pub(crate) fn spill_queue(&mut self, key: QueueKey, scratch: bool) {
+    pub(in crate::dispatch) fn spill_queue(&mut self, key: QueueKey, scratch: bool) {
         // Stop tracking the commands of the queue, since they are known by their old sequence numbers.
         self.reports.on_run_left(key, 0..Seq::MAX, Reason::Untracked, &mut self.journal);
 
@@ -69,7 +69,7 @@ impl Dispatcher {
     /// Makes a queue that went to disk only for lack of memory a memory-only queue again, if it is empty or
     /// fits into memory.
     #[inline(always)]
-    pub(crate) fn demote_queue(&mut self, key: QueueKey) {
+    pub(in crate::dispatch) fn demote_queue(&mut self, key: QueueKey) {
         if let Some(id) = self.queues[key].demote(&mut self.budget) {
             self.queues.forget_id(id);
             self.journal.delete_queue(id);

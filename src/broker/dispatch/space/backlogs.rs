@@ -11,7 +11,7 @@ use crate::queue::{PageLoadState, QueueOwner};
 
 impl Dispatcher {
     /// Tells the store which file takes the queue's backlog, if the queue's rule names one.
-    pub(crate) fn place_queue(&mut self, key: QueueKey) {
+    pub(in crate::dispatch) fn place_queue(&mut self, key: QueueKey) {
         let queue = &self.queues[key];
         if queue.is_persistent()
             && let Some(id) = queue.id()
@@ -23,7 +23,7 @@ impl Dispatcher {
 
     /// Makes a queue wait for its backlog file, after a page could not be read because that file is
     /// unavailable.
-    pub(crate) fn on_page_unavailable(&mut self, page: &Page, now: Now) {
+    pub(in crate::dispatch) fn on_page_unavailable(&mut self, page: &Page, now: Now) {
         if let Some(&key) = self.queues.by_id().get(&page.queue)
             && self.queues[key].wait_for_file(page.from, &mut self.budget)
         {

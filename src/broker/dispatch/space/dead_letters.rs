@@ -39,7 +39,7 @@ pub(crate) enum RejectedBy {
 
 /// What is known of the messages in each dead-letter queue.
 #[derive(Debug, Default)]
-pub(super) struct DeadLetterTallies {
+pub(crate) struct DeadLetterTallies {
     tallies: BTreeMap<QueueId, Tally>,
     has_unconfirmed: bool,
     is_mosquitto_conf: bool,
@@ -85,7 +85,7 @@ impl DeadLetterTallies {
     }
 
     #[inline]
-    pub(super) fn has_unconfirmed(&self) -> bool {
+    pub(crate) fn has_unconfirmed(&self) -> bool {
         self.has_unconfirmed
     }
 
@@ -128,7 +128,7 @@ impl DeadLetterTallies {
 
     /// Makes the bridges' dead letters expendable, because a central broker has accepted a message.
     #[cold]
-    pub(super) fn confirm(&mut self, queues: &Queues, journal: &mut Journal) {
+    pub(crate) fn confirm(&mut self, queues: &Queues, journal: &mut Journal) {
         self.has_unconfirmed = false;
         for (id, tally) in self.tallies.iter_mut().filter(|(_, tally)| tally.unconfirmed_bytes > 0) {
             let Some(&key) = queues.by_id().get(id) else { continue };
@@ -193,7 +193,7 @@ impl DeadLetterTallies {
     }
 
     /// Counts all messages of a restored dead-letter queue as unconfirmed if it has no row, as after an upgrade.
-    pub(super) fn restore_uncounted(&mut self, queue: &Queue) {
+    pub(crate) fn restore_uncounted(&mut self, queue: &Queue) {
         if let Some(id) = queue.id()
             && queue.messages() > 0
             && !self.has(queue)

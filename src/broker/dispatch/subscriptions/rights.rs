@@ -1,6 +1,5 @@
 //! Applies what [`access`](super::access) decides to sessions and their queues.
 
-use tidegate_access::Identity;
 use tidegate_access::policy::AccessRules;
 use tidegate_model::status::UndeliveredCause;
 use tidegate_model::topic::Filter;
@@ -8,7 +7,6 @@ use tidegate_model::{Now, SessionKey, SharedSort};
 
 use super::access::AccessControl;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::classes::is_memory_group;
 use crate::queue::DiscardCause;
 
 impl Dispatcher {
@@ -35,20 +33,7 @@ impl Dispatcher {
         groups.shared_sort();
         groups.dedup();
         for group in groups {
-            if is_memory_group(&self.groups[group]) {
-                self.pump_memory(group, now);
-            } else {
-                self.pump_group(group, now);
-            }
-        }
-    }
-
-    /// Sets the identity and the rights of a session whose client has connected.
-    pub(crate) fn set_identity(&mut self, key: SessionKey, identity: Identity) {
-        let has_backlog = self.session_queues().has_backlog(key);
-        let session = &mut self.sessions[key];
-        if self.access.log_in(session, identity) {
-            self.access.refresh(session, has_backlog, &self.groups, &self.limits);
+            self.pump_any_group(group, now);
         }
     }
 
@@ -69,7 +54,7 @@ impl Dispatcher {
     }
 
     /// Drops the first message of the session's queue, which the ACL no longer lets its client read.
-    pub(crate) fn drop_denied_front(&mut self, key: SessionKey) {
+    pub(in crate::dispatch) fn drop_denied_front(&mut self, key: SessionKey) {
         let session = &mut self.sessions[key];
         let own = session.queue();
         let queue = &mut self.queues[own];

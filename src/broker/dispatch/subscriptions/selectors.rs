@@ -47,7 +47,7 @@ impl Dispatcher {
     }
 
     /// Restores a session's selector from its row. `None`: the row is not that of a selector.
-    pub(crate) fn restore_selector(
+    pub(in crate::dispatch) fn restore_selector(
         &mut self,
         row: &[u8],
         text: &[u8],
@@ -69,7 +69,7 @@ impl Dispatcher {
     }
 
     /// Removes the selector of a session that ends.
-    pub(crate) fn forget_selector(&mut self, key: SessionKey) {
+    pub(in crate::dispatch) fn forget_selector(&mut self, key: SessionKey) {
         let session = &mut self.sessions[key];
         self.subscription_bytes.release(session.selector_memory());
         if session.select(None).is_some()

@@ -8,7 +8,7 @@ fn a_waking_with_a_persistent_session_costs_one_commit_for_each_reading() {
     const READINGS: u16 = 3;
     let habit = Habit::Wakes { values: READINGS, sleep_millis: 60_000 };
     let mut site = Site::new(AckHold::Auto, 1, habit, Some(100));
-    site.world.broker.dispatcher.ack_delay.spend_free_commits(site.world.now.mono);
+    site.world.broker.dispatcher.spend_free_commits(site.world.now.mono);
 
     for waking in 0..4 {
         site.world.command(SENSOR, ClientCommand::Lost);
