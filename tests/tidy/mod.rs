@@ -5,6 +5,7 @@
 //! other modules hold the rules: each is a function from a file to findings, and each has a test that feeds
 //! it a bad example.
 
+mod broker_core;
 mod code;
 mod counters;
 mod link_task;

@@ -1,0 +1,82 @@
+//! The walls around the broker's core: parts and reports do not name it, and it does not name what stands on it.
+
+use super::code::tokens;
+use super::tree::{File, repository};
+use super::{caught, finding, hold};
+
+const BROKER: &str = "src/broker/";
+const CORE: &str = "dispatch/";
+/// The most fields of the `Dispatcher` that are open to its crate.
+const OPEN_FIELDS_MAX: usize = 12;
+
+/// What gets only a port, the view or its arguments.
+const OUTSIDE: [&str; 12] = [
+    "ack_delay/",
+    "census.rs",
+    "delivery_reports/",
+    "expected/",
+    "mosquitto_db/",
+    "operate/in_flight.rs",
+    "operate/retained.rs",
+    "operate/session_details.rs",
+    "operate/status.rs",
+    "origin.rs",
+    "retained/",
+    "wills/",
+];
+/// The types that own or borrow the core.
+const ABOVE: [&str; 7] =
+    ["Broker", "BridgeServices", "ExpectedDevices", "OperatorState", "Transactions", "Unpacker", "Wills"];
+
+fn walls_stand(file: &File) -> Vec<String> {
+    let Some(path) = file.path.strip_prefix(BROKER).filter(|path| path.ends_with(".rs")) else {
+        return vec![];
+    };
+    let (names, remedy): (&[&str], _) = if path.starts_with(CORE) {
+        (&ABOVE, "stands on the core: return what happened instead")
+    } else if OUTSIDE.iter().any(|start| path.starts_with(start)) {
+        (&["Dispatcher", "dispatcher"], "is the whole core: take `CoreView` or a port")
+    } else {
+        return vec![];
+    };
+
+    // Leave out a kind of row that shares its name with the broker.
+    let text = file.text.replace("RowSpace::Broker", "");
+    let found = tokens(&text).into_iter().filter(|token| names.contains(&token.text));
+    found.map(|token| finding(file, token.line, &format!("`{}` {remedy}", token.text))).collect()
+}
+
+fn few_fields_are_open(file: &File) -> Vec<String> {
+    let lines = file.lines().skip_while(|(_, line)| !line.ends_with(" struct Dispatcher {")).skip(1);
+    let fields = lines.take_while(|(_, line)| *line != "}");
+    let open = fields.filter(|(_, line)| line.trim_start().starts_with("pub"));
+    let beyond = open.skip(OPEN_FIELDS_MAX);
+    beyond.map(|(line, _)| finding(file, line, "too many fields are open: add a named step")).collect()
+}
+
+#[test]
+fn the_core_of_the_broker_and_its_parts_do_not_name_each_other() {
+    hold(walls_stand);
+    caught(walls_stand, 1, "src/broker/wills/mod.rs", "use crate::dispatch::Dispatcher;");
+    caught(walls_stand, 1, "src/broker/operate/status.rs", "self.dispatcher.queues.iter()");
+    caught(walls_stand, 1, "src/broker/dispatch/observe/new.rs", "impl Broker {}");
+    caught(walls_stand, 0, "src/broker/dispatch/restore.rs", "journal.delete(RowSpace::Broker, key)");
+    caught(walls_stand, 0, "src/broker/wills/mod.rs", "// The dispatcher publishes it.");
+    caught(walls_stand, 0, "src/broker/clients/publish.rs", "self.dispatcher.distribute()");
+}
+
+#[test]
+fn each_walled_part_of_the_broker_exists() {
+    for start in OUTSIDE {
+        let start = format!("{BROKER}{start}");
+        assert!(repository().iter().any(|file| file.path.starts_with(&start)), "{start} has moved");
+    }
+}
+
+#[test]
+fn the_dispatcher_opens_few_fields_to_its_crate() {
+    hold(few_fields_are_open);
+    let fields = "    pub(crate) field: u8,\n".repeat(OPEN_FIELDS_MAX + 1);
+    let text = format!("pub(crate) struct Dispatcher {{\n{fields}    private: u8,\n}}\n");
+    caught(few_fields_are_open, 1, "src/broker/dispatch/mod.rs", &text);
+}
