@@ -67,7 +67,7 @@ impl LinkConfig {
 
     /// The settings of a test connection to the address `index`, and how far it goes. A captive portal accepts
     /// bare TCP, so without TLS the test logs in, under a client ID of its own and without a session.
-    pub fn route_test_config(&self, index: usize) -> Option<(Self, HealthCheckDepth)> {
+    pub fn route_probe_config(&self, index: usize) -> Option<(Self, HealthCheckDepth)> {
         let address = self.addresses.get(index)?.clone();
         let depth = if address.tls { HealthCheckDepth::Connect } else { HealthCheckDepth::Login };
         let config = Self {

@@ -4,7 +4,7 @@
 //! This is the task's only way to files, processes, name lookups and handshakes, so no method here may do such
 //! work on its caller's thread.
 //!
-//! Bounds: at a time one connection attempt, one health check, one test of a route, and one watch each of the
+//! Bounds: at a time one connection attempt, one health check, one probe of a route, and one watch each of the
 //! routes and of the credentials.
 
 use std::future::{Future, poll_fn};
@@ -51,8 +51,8 @@ pub(super) enum BackgroundEvent {
     HealthChecked { error: Option<(DisconnectCause, String)>, bytes: u64, has_lost_session: bool },
     /// The routes have changed, or are the first for a new peer.
     Routes { routes: RouteInterfaces, is_new_peer: bool },
-    /// The test of an unmetered route is over, with this error.
-    RouteTested(Option<String>),
+    /// The probe of an unmetered route is over, with this error.
+    RouteProbed(Option<String>),
     /// A credential file has changed, or the clock was set.
     NewCredentials,
 }
@@ -77,7 +77,7 @@ pub(super) struct BackgroundJobs {
     /// Whether the link has yet to get the routes for the peers of `route_query`.
     has_new_peers: bool,
     routing: Option<ThreadJob<RouteInterfaces>>,
-    route_test: Option<ThreadJob<HealthCheckOutcome>>,
+    route_probe: Option<ThreadJob<HealthCheckOutcome>>,
 }
 
 /// Fetches credentials beside a working connection.
@@ -106,7 +106,7 @@ impl BackgroundJobs {
             route_query: RouteQuery::default(),
             has_new_peers: true,
             routing: None,
-            route_test: None,
+            route_probe: None,
             config,
             threads,
             lookup,
@@ -162,14 +162,14 @@ impl BackgroundJobs {
         self.health_check = Some(self.threads.background.run(health_checker.start(depth, login_history)));
     }
 
-    /// Tests the address with this index over an unmetered route.
+    /// Probes the address with this index over an unmetered route.
     #[cold]
-    pub(super) fn test_route(&mut self, index: usize, login_history: &[Box<str>]) {
-        let Some((config, depth)) = self.config.route_test_config(index) else { return };
+    pub(super) fn probe_route(&mut self, index: usize, login_history: &[Box<str>]) {
+        let Some((config, depth)) = self.config.route_probe_config(index) else { return };
         let mut health_checker =
             HealthChecker::new(Arc::new(config), self.lookup.clone(), self.meter.clone(), self.clock);
         health_checker.keep_to_unmetered();
-        self.route_test =
+        self.route_probe =
             Some(self.threads.background.run(Box::new(health_checker).start(depth, login_history)));
     }
 
@@ -226,9 +226,9 @@ impl BackgroundJobs {
                 let is_new_peer = std::mem::take(&mut self.has_new_peers);
                 return Poll::Ready(BackgroundEvent::Routes { routes, is_new_peer });
             }
-            if let Poll::Ready((mut health_checker, result)) = poll_done(&mut self.route_test, cx) {
+            if let Poll::Ready((mut health_checker, result)) = poll_done(&mut self.route_probe, cx) {
                 health_checker.take_bytes();
-                return Poll::Ready(BackgroundEvent::RouteTested(
+                return Poll::Ready(BackgroundEvent::RouteProbed(
                     result.err().map(|error| error.to_string()),
                 ));
             }

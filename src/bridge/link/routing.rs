@@ -128,20 +128,20 @@ impl Link {
         Priority::ALL.into_iter().filter(move |priority| !holds_low || *priority != Priority::Low)
     }
 
-    /// The index of the address to which a test connection is to be opened now over an unmetered route, if one is
-    /// due. Its result goes to [`handle_route_test`](Self::handle_route_test).
+    /// The index of the address to which a probe connection is to be opened now over an unmetered route, if one is
+    /// due. Its result goes to [`handle_route_probe`](Self::handle_route_probe).
     #[inline]
-    pub fn poll_route_test(&mut self, now: Now) -> Option<usize> {
-        if self.network.test_due()? > now.mono || !self.connector.is_up() {
+    pub fn poll_route_probe(&mut self, now: Now) -> Option<usize> {
+        if self.network.probe_due()? > now.mono || !self.connector.is_up() {
             return None;
         }
-        self.network.begin_test();
+        self.network.begin_probe();
         Some(self.address())
     }
 
-    /// Moves the link to the unmetered route once nothing is in flight, unless its test has ended with an `error`.
-    pub fn handle_route_test(&mut self, error: Option<String>, now: Now) {
-        let Some(interface) = self.network.end_test(now.mono) else { return };
+    /// Moves the link to the unmetered route once nothing is in flight, unless its probe has ended with an `error`.
+    pub fn handle_route_probe(&mut self, error: Option<String>, now: Now) {
+        let Some(interface) = self.network.end_probe(now.mono) else { return };
         if !self.connector.is_up() {
             return;
         }

@@ -9,12 +9,12 @@
 //! the address of that interface, so the replies still arrive there.
 //!
 //! After a change the connection is *suspect* until the central broker is heard. Its end then says nothing about
-//! that broker, a message or the ping interval. [`RouteTestSchedule`] decides when a working connection is left for an
+//! that broker, a message or the ping interval. [`RouteProbeSchedule`] decides when a working connection is left for an
 //! unmetered route.
 //!
 //! A driver that knows no routes never calls [`update`](RouteTracker::update), and the link then knows no interface.
 
-mod move_test;
+mod route_probe;
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use tidegate_model::Mono;
 
 use crate::config::LinkConfig;
 use crate::status::LinkSnapshot;
-use move_test::RouteTestSchedule;
+use route_probe::RouteProbeSchedule;
 
 /// The interfaces by which the packets of a link leave, by their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub(super) struct RouteTracker {
     used_bytes: u64,
     /// Whether a route has appeared since the latest attempt began.
     has_new_route: bool,
-    move_test: RouteTestSchedule,
+    route_probe: RouteProbeSchedule,
 }
 
 impl RouteTracker {
@@ -71,7 +71,7 @@ impl RouteTracker {
             used: None,
             used_bytes: 0,
             has_new_route: false,
-            move_test: RouteTestSchedule::default(),
+            route_probe: RouteProbeSchedule::default(),
         }
     }
 
@@ -116,7 +116,7 @@ impl RouteTracker {
         if routes.next != self.routes.next {
             self.has_new_route = routes.next.is_some() && !is_new_peer;
             let may_move = self.is_free(routes.next.as_deref()) && self.config.interface.is_none();
-            self.move_test.on_route(may_move, now);
+            self.route_probe.on_route(may_move, now);
         }
         let had_route = self.routes.current.is_some();
         self.routes = routes;
@@ -152,10 +152,10 @@ impl RouteTracker {
         std::mem::take(&mut self.has_new_route) && (was_free || self.used != self.routes.next)
     }
 
-    /// Makes the connection suspect, and ends the pause after a failed test, because an operator has asked.
+    /// Makes the connection suspect, and ends the pause after a failed probe, because an operator has asked.
     pub(super) fn on_retry(&mut self, now: Mono) {
         self.is_suspect = self.is_open;
-        self.move_test.end_pause(now);
+        self.route_probe.end_pause(now);
     }
 
     #[inline]
@@ -184,20 +184,20 @@ impl RouteTracker {
         interface.is_some_and(|interface| self.config.is_unmetered(interface))
     }
 
-    /// When a working connection is to test the unmetered route.
+    /// When a working connection is to probe the unmetered route.
     #[inline]
-    pub(super) fn test_due(&self) -> Option<Mono> {
-        let due = self.move_test.due()?;
+    pub(super) fn probe_due(&self) -> Option<Mono> {
+        let due = self.route_probe.due()?;
         (!self.is_unmetered()).then_some(due)
     }
 
-    pub(super) fn begin_test(&mut self) {
-        self.move_test.begin();
+    pub(super) fn begin_probe(&mut self) {
+        self.route_probe.begin();
     }
 
-    /// Ends the test. Returns the interface that it has tested, unless its result is of no use any more.
-    pub(super) fn end_test(&mut self, now: Mono) -> Option<&str> {
-        let is_of_use = self.move_test.end(now) && !self.is_unmetered();
+    /// Ends the probe. Returns the interface that it has probed, unless its result is of no use any more.
+    pub(super) fn end_probe(&mut self, now: Mono) -> Option<&str> {
+        let is_of_use = self.route_probe.end(now) && !self.is_unmetered();
         if is_of_use { self.routes.next.as_deref() } else { None }
     }
 

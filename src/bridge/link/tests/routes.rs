@@ -247,8 +247,8 @@ fn a_connection_that_was_opened_over_the_sim_stays_metered_until_the_link_has_mo
     assert_eq!(forward(&mut link, 0), b"");
 
     let now = 30 * SECOND;
-    assert_eq!(link.poll_route_test(at(now)), Some(0));
-    link.handle_route_test(None, at(now));
+    assert_eq!(link.poll_route_probe(at(now)), Some(0));
+    link.handle_route_probe(None, at(now));
     assert!(matches!(requests(&mut link, now)[..], [UpstreamRequest::Ping]));
     link.handle_outcome(UpstreamOutcome::Alive, at(now));
     assert!(matches!(requests(&mut link, now)[..], [UpstreamRequest::Goodbye { .. }]));
@@ -322,28 +322,28 @@ fn each_failed_test_of_an_unmetered_route_doubles_its_pause() {
     change(&mut link, SIM, WIFI, 0);
     let mut tests = Vec::new();
     for second in 0..500 {
-        if link.poll_route_test(at(second * SECOND)).is_some() {
+        if link.poll_route_probe(at(second * SECOND)).is_some() {
             tests.push(second);
-            link.handle_route_test(Some("a portal".into()), at(second * SECOND));
+            link.handle_route_probe(Some("a portal".into()), at(second * SECOND));
         }
     }
     assert_eq!(tests, [30, 90, 210, 450]);
     assert!(requests(&mut link, 500 * SECOND).is_empty());
     link.doubt_connection(at(500 * SECOND));
-    assert_eq!(link.poll_route_test(at(500 * SECOND)), Some(0));
+    assert_eq!(link.poll_route_probe(at(500 * SECOND)), Some(0));
 }
 
 #[test]
 fn a_route_that_does_not_last_or_a_bound_bridge_causes_no_test() {
     let mut link = connected(priced(20_000_000), SIM);
     for (second, next) in (0..20).zip([WIFI, SIM].into_iter().cycle()) {
-        assert_eq!(link.poll_route_test(at(29 * second * SECOND)), None);
+        assert_eq!(link.poll_route_probe(at(29 * second * SECOND)), None);
         change(&mut link, SIM, next, 29 * second * SECOND);
     }
 
     let mut link = connected(LinkConfig { interface: Some("wwan0".into()), ..priced(20_000_000) }, SIM);
     change(&mut link, SIM, WIFI, 0);
-    assert_eq!(link.poll_route_test(at(3_600 * SECOND)), None);
+    assert_eq!(link.poll_route_probe(at(3_600 * SECOND)), None);
 }
 
 #[test]
@@ -353,8 +353,8 @@ fn a_move_waits_for_what_is_in_flight_in_both_directions() {
     change(&mut link, SIM, WIFI, 0);
     deliver(&mut link, 1);
     let tag = sends(&mut link, now)[0].tag.unwrap();
-    assert_eq!(link.poll_route_test(at(now)), Some(0));
-    link.handle_route_test(None, at(now));
+    assert_eq!(link.poll_route_probe(at(now)), Some(0));
+    link.handle_route_probe(None, at(now));
     deliver(&mut link, 2);
     assert!(requests(&mut link, now).is_empty());
 
@@ -366,7 +366,7 @@ fn a_move_waits_for_what_is_in_flight_in_both_directions() {
 
     connect_over(&mut link, WIFI, now);
     assert_eq!((forward(&mut link, now).len(), snapshot(&link, now).counters.resent), (1, 0));
-    assert_eq!(link.poll_route_test(at(3_600 * SECOND)), None);
+    assert_eq!(link.poll_route_probe(at(3_600 * SECOND)), None);
 }
 
 /// The last data usage that the link has asked to store.

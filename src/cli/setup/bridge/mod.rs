@@ -1,6 +1,6 @@
 //! `tidegate bridge`: tests a bridge, shows where it forwards a topic, and adds to its budget.
 
-pub mod test;
+pub mod probe;
 
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ pub struct BridgeArgs {
 #[derive(Clone, Debug, Subcommand)]
 enum BridgeCommand {
     /// Connects, logs in and sends one message; prints a line for each step.
-    Test(test::TestArgs),
+    Test(probe::ProbeArgs),
     /// Adds to the data budget of a running bridge, for this period.
     Grant(GrantArgs),
     /// Shows a topic's rule, priority, queue limits and central broker.
@@ -43,7 +43,7 @@ enum BridgeCommand {
 
 pub fn bridge(args: &BridgeArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
-        BridgeCommand::Test(args) => test::test(args),
+        BridgeCommand::Test(args) => probe::probe_bridges(args),
         BridgeCommand::Grant(args) => grant(args),
         BridgeCommand::Where { topic, settings } => locate(topic, settings),
     }

@@ -1,6 +1,6 @@
-//! When a link on a metered connection tests an unmetered route, in order to move there. Pure.
+//! When a link on a metered connection probes an unmetered route, in order to move there. Pure.
 //!
-//! The first test comes once the route has lasted [`STABLE_TIME`]. Each test doubles the pause before the next one.
+//! The first probe comes once the route has lasted [`STABLE_TIME`]. Each probe doubles the pause before the next one.
 //! That includes a successful one, since the attempt that follows may still end up on the metered link.
 
 use std::time::Duration;
@@ -11,9 +11,9 @@ use tidegate_model::Mono;
 const STABLE_TIME: Duration = Duration::from_secs(30);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// The schedule of the tests of one unmetered route.
+/// The schedule of the probes of one unmetered route.
 #[derive(Debug, Default)]
-pub(super) struct RouteTestSchedule {
+pub(super) struct RouteProbeSchedule {
     /// When the route has lasted long enough. `None`: there is no such route.
     stable_at: Option<Mono>,
     paused_until: Mono,
@@ -21,7 +21,7 @@ pub(super) struct RouteTestSchedule {
     is_running: bool,
 }
 
-impl RouteTestSchedule {
+impl RouteProbeSchedule {
     /// Begins anew, because a new connection would take another route. `is_wanted`: the link may move there.
     pub(super) fn on_route(&mut self, is_wanted: bool, now: Mono) {
         *self =
@@ -38,7 +38,7 @@ impl RouteTestSchedule {
         self.is_running = true;
     }
 
-    /// Returns whether the route has stayed the same during the test.
+    /// Returns whether the route has stayed the same during the probe.
     pub(super) fn end(&mut self, now: Mono) -> bool {
         if !std::mem::take(&mut self.is_running) {
             return false;

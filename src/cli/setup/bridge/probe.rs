@@ -28,7 +28,7 @@ const FINGERPRINT_LINE_CHARS: usize = 48;
 #[command(after_help = "\
 It logs in as CLIENT_ID-test, so a running bridge stays connected.
 Exit codes: 0 passed, 1 failed, 2 wrong configuration.")]
-pub struct TestArgs {
+pub struct ProbeArgs {
     /// The bridge; default: all.
     name: Option<String>,
     /// Local topic of the test message. Without it, a bridge that packs sends an empty pack.
@@ -42,7 +42,7 @@ pub struct TestArgs {
 }
 
 /// Tests every address of the chosen bridges.
-pub fn test(args: &TestArgs) -> anyhow::Result<ExitCode> {
+pub fn probe_bridges(args: &ProbeArgs) -> anyhow::Result<ExitCode> {
     let settings = args.settings.found_trusted(true).load()?.settings;
     let client_id = if args.own_client_id { ProbeClientId::Own } else { ProbeClientId::Test };
     let links = chosen(&settings, args.name.as_deref())?;
