@@ -1,4 +1,4 @@
-//! The takeover of `mosquitto.db`, with files that are written here. `tests/interop` has Mosquitto's own.
+//! The takeover of `mosquitto.db`, with files that are written here. `tests/blackbox/interop` has Mosquitto's own.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

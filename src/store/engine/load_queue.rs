@@ -1,7 +1,7 @@
 //! The queue of page requests for the loader.
 //!
 //! It is no `mpsc` channel. A bounded one would allocate a slot for each possible queue at the start, or else
-//! block the writer, and `tests/tidy` allows no unbounded one.
+//! block the writer, and `tests/blackbox/tidy` allows no unbounded one.
 //!
 //! Bound: the broker has at most one request in flight for each queue.
 
