@@ -13,7 +13,7 @@ use crate::harness::{Client, Gateway, GatewayOptions, Login, Message, Version, f
 use crate::stomp::client::{Stomp, drain};
 
 /// The oldest release that writes such a store.
-const FIRST_RELEASE: &str = "a973308";
+const FIRST_RELEASE: &str = "0.1.0-2";
 /// The store and the second file: where they lie in the gateway's folder, and their names in `tests/data`.
 const FILES: [(&str, &str); 2] =
     [("data/tidegate.db", "bridge-queues.lz4"), ("card/backlog.db", "backlog.lz4")];

@@ -11,7 +11,7 @@ use super::{folder_with, image, newest_release, record, recorded_store, releases
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 
 /// The oldest release that writes such a store.
-const FIRST_RELEASE: &str = "4e769ba7";
+const FIRST_RELEASE: &str = "0.1.0-4";
 const FILES: [&str; 2] = ["budget.lz4", "budget-surfaces.txt"];
 
 /// The date of the recipe in seconds since the Unix epoch: 10 December 2026, far from a renewal.

@@ -4,7 +4,7 @@ use super::{folder_with, image, record, recorded_store, releases_since};
 use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port};
 
 /// The oldest release that writes such a store.
-const FIRST_RELEASE: &str = "35fd5a5c";
+const FIRST_RELEASE: &str = "0.4.0";
 const FILE: &str = "exclusions.lz4";
 
 /// The bridge leads to `central`, a port of 127.0.0.1. Its rule drops RETAIN, so only the stored exclusions

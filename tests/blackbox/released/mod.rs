@@ -2,7 +2,7 @@
 //! newest one goes away only on purpose.
 //!
 //! `tests/data/<release>` holds a store that the release's own program has written before it was killed
-//! (`store.lz4`). That of the newest also has what people and programs see of it (`surfaces.txt`). `README.md` says
+//! (`store.lz4`). That of the newest also has what people and programs see of it (`surfaces.txt`). `tests/released/README.md` says
 //! how the next release is added.
 
 mod bridge_queues;
@@ -28,9 +28,10 @@ use std::path::{Path, PathBuf};
 use crate::harness::{Gateway, GatewayOptions, Login, Version, free_port};
 use surfaces::{Surface, assert_offered};
 
-/// All releases, the oldest first.
+/// The names of all releases, the oldest first.
 fn releases() -> Vec<&'static str> {
-    include_str!("../../released/releases.txt").lines().filter(|line| !line.starts_with('#')).collect()
+    let lines = include_str!("../../released/releases.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.map(|line| line.split_once(' ').expect("a name and a commit").0).collect()
 }
 
 fn newest_release() -> &'static str {

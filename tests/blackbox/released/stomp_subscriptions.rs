@@ -6,7 +6,7 @@ use crate::harness::{Gateway, GatewayOptions, Login, Message, Version};
 use crate::stomp::client::{Frame, Stomp};
 
 /// The oldest release that writes such a store.
-const FIRST_RELEASE: &str = "d2043c16";
+const FIRST_RELEASE: &str = "0.2.0";
 const FILE: &str = "stomp-subscriptions.lz4";
 
 /// The `client-id` and the topic of each subscription, and its backlog. The first message of a backlog is

@@ -7,7 +7,7 @@ use super::{data, folder_with, image, record, recorded_store, releases_since};
 use crate::harness::{GatewayOptions, Login, Message, Version};
 
 /// The oldest release that writes such a store.
-const FIRST_RELEASE: &str = "4e769ba7";
+const FIRST_RELEASE: &str = "0.1.0-4";
 const FILE: &str = "takeover.lz4";
 
 fn options() -> GatewayOptions {

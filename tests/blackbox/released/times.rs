@@ -10,7 +10,7 @@ use super::{data, folder_with, image, record, releases_since};
 use crate::harness::{GatewayOptions, Login, Message, Version};
 
 /// The oldest release that writes such a store.
-const FIRST_RELEASE: &str = "b3c877bb";
+const FIRST_RELEASE: &str = "0.1.0-3";
 /// The store, and one line for each message that the release's program has sent from it.
 const FILES: [&str; 2] = ["times.lz4", "times.txt"];
 /// Each round has one message of each.

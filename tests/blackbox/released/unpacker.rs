@@ -18,7 +18,7 @@ use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, free_port
 use crate::stomp::client::drain;
 
 /// The oldest release that writes such a store.
-const FIRST_RELEASE: &str = "b3c877bb";
+const FIRST_RELEASE: &str = "0.1.0-3";
 const FILES: [&str; 2] = ["unpacker.lz4", "unpacker-surfaces.txt"];
 
 /// The numbers in the IDs of the readings before the stop and before the kill. The gaps make several ranges.
