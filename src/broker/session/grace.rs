@@ -69,15 +69,14 @@ impl Graces {
         if has_acknowledged {
             grace.keeps_up = queue.messages() == 0;
         }
-        let earned_millis = if grace.keeps_up {
-            STALL_MILLIS
-        } else {
-            now.millis_since(grace.connected_at).min(STALL_MILLIS)
-        };
-        if has_acknowledged || (grace.keeps_up && !is_connected) {
-            grace.ends_at = grace.ends_at.max(now.plus_millis(earned_millis));
-            if earned_millis / 1000 > u64::from(grace.earned_secs) {
-                grace.earned_secs = (earned_millis / 1000) as u8;
+        // Count whole seconds: a grace ends only at a check, so the briefest waking would stop publishers until then.
+        let earned_millis = if grace.keeps_up { STALL_MILLIS } else { now.millis_since(grace.connected_at) };
+        let earned_secs = earned_millis.min(STALL_MILLIS) / 1000;
+        let renews = has_acknowledged || (grace.keeps_up && !is_connected);
+        if renews && earned_secs > 0 {
+            grace.ends_at = grace.ends_at.max(now.plus_millis(earned_secs * 1000));
+            if earned_secs > u64::from(grace.earned_secs) {
+                grace.earned_secs = earned_secs as u8;
                 self.unstored.insert(id);
             }
         }

@@ -102,6 +102,20 @@ fn a_consumer_with_a_backlog_earns_a_second_for_each_second_of_connection() {
 }
 
 #[test]
+fn a_waking_of_less_than_a_second_earns_nothing() {
+    let mut site = Site::new(BrokerConfig::default());
+    site.forget("display", "local");
+    site.publish("local", 200);
+    site.wait(1);
+    let (conn, _) = site.rig.durable("display");
+    site.rig.mono = site.rig.mono.plus_millis(300);
+    let first = site.rig.deliveries(conn).remove(0);
+    site.rig.ack(conn, first.id.unwrap());
+    site.rig.lose(conn);
+    assert_eq!(site.spared_secs(), 0);
+}
+
+#[test]
 fn a_crash_loop_does_not_renew_the_grace() {
     let mut site = site_in_outage();
     let conn = site.catch_up("logger", "local");
