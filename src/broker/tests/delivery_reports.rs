@@ -291,7 +291,7 @@ fn a_qos_2_command_of_a_shared_subscription_is_delivered_by_its_member() {
 
 #[test]
 fn a_job_that_expires_into_a_dead_letter_is_unconfirmed() {
-    for (dead_letter_expired, outcome) in [(false, "expired"), (true, "unconfirmed dead_letter")] {
+    for (dead_letter_expired, outcome) in [(false, "expired"), (true, "unconfirmed expired")] {
         let def = QueueDef { name: "jobs".into(), dead_letter_expired, ..QueueDef::default() };
         let mut rig = site(BrokerConfig { queue_defs: vec![def], ..limits() });
         rig.expiring_command(QUEUE, "job", 5);
