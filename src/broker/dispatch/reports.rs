@@ -27,7 +27,7 @@ pub(super) fn track(d: &mut Dispatcher, command: &Message, digest: &Message, pla
     }
 
     // Let the rows take no more of a full disk than the states of expected devices: the rest is for alarms.
-    if d.disk.admit_first_state(u64::from(digest.size()) * copies.len() as u64, false, &mut d.journal) {
+    if d.disk.admit_new_row(u64::from(digest.size()) * copies.len() as u64, false, &mut d.journal) {
         d.reports.on_command(copies, &d.queues, &mut d.journal, now);
     } else {
         d.reports.count_lost(copies.len());

@@ -73,11 +73,7 @@ impl StatePort for Dispatcher {
 
         let plan = self.planner().plan_state(message, &routes, storage);
         let is_urgent = self.planner().claim_of(message, storage, MessageOrigin::State, &plan).is_urgent;
-        self.disk.admit_first_state(
-            FIRST_STATE_SIZES * u64::from(message.size()),
-            is_urgent,
-            &mut self.journal,
-        )
+        self.disk.admit_new_row(FIRST_STATE_SIZES * u64::from(message.size()), is_urgent, &mut self.journal)
     }
 
     fn retain_state(&mut self, message: &Message, now: Now) {
