@@ -234,6 +234,9 @@ impl World {
         for _ in 0..step.rounds {
             self.round(step.pace)?;
         }
+        if step.pace == Pace::Full && step.rounds > 0 {
+            self.model.store_has_caught_up();
+        }
         self.check()
     }
 

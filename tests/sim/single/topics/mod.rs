@@ -25,6 +25,8 @@ pub type Number = u64;
 
 /// By so many milliseconds the model's end of a session may differ from the gateway's.
 const EXPIRY_SLACK_MILLIS: u64 = 2_000;
+/// The longest that the row of a login waits in a held batch.
+const LOGIN_HELD_MILLIS_MAX: u64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -81,6 +83,8 @@ struct Session {
     must_exist: bool,
     may_exist: bool,
     last_connected: u64,
+    /// While a crash may undo the last login: `last_connected` before it, and the elapsed time at it.
+    unstored_login: Option<(u64, u64)>,
     subs: BTreeMap<String, Sub>,
     /// The last message sent before the last SUBSCRIBE.
     subscribed_after: Number,
@@ -239,8 +243,17 @@ impl TopicModel {
         }
         let session = &mut self.sessions[client];
         session.must_exist = is_durable(client);
+        let before = session.unstored_login.map_or(session.last_connected, |(before, _)| before);
+        session.unstored_login = present.then_some((before, self.elapsed));
         session.last_connected = self.wall;
         Ok(())
+    }
+
+    /// The store has written all that it was given.
+    pub fn store_has_caught_up(&mut self) {
+        for session in &mut self.sessions {
+            session.unstored_login.take_if(|(_, at)| *at + LOGIN_HELD_MILLIS_MAX <= self.elapsed);
+        }
     }
 
     /// The client is still connected, or disconnects now.
@@ -265,7 +278,9 @@ impl TopicModel {
     /// A process has started; its clock may be behind that of the one before.
     pub fn started(&mut self, wall: u64) {
         for (client, session) in self.sessions.iter_mut().enumerate() {
-            session.last_connected = session.last_connected.min(wall);
+            // A session may expire as if its last login had not happened; see `store_connected` in the broker.
+            let stored = session.unstored_login.take().map_or(session.last_connected, |(before, _)| before);
+            session.last_connected = stored.min(wall);
             session.purged.clear();
             // What was dropped to make room may come back.
             if is_lossy(client) {
