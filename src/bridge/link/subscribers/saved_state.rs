@@ -4,7 +4,6 @@
 //! `waiting`, each with a number of milliseconds; `short` and `deferring`. A link that knows nothing saves no
 //! text.
 
-use super::hiding::HIDING_MILLIS;
 use super::wait::WaitLength;
 
 /// How often within `subscriber_wait` the time without a subscriber is written to disk. Seldom, to limit
@@ -74,9 +73,7 @@ impl SavedSubscriberState {
     /// started, ended or entered another tenth of its limit.
     pub(super) fn outdates(&self, stored: &Self, wait_millis: u64) -> bool {
         let step = |millis: u64| millis / (wait_millis / STEPS).max(1);
-        // Store a hiding in steps of its own, so that it ends at a gateway that never runs for a whole minute.
-        let limit = if self.hides_filters { HIDING_MILLIS } else { self.length.millis(wait_millis) };
-        let wait_step = |millis: u64| millis / (limit / STEPS).max(1);
+        let wait_step = |millis: u64| millis / (self.length.millis(wait_millis) / STEPS).max(1);
         (self.central != stored.central && !self.is_empty())
             || self.unrouted_millis.map(step) != stored.unrouted_millis.map(step)
             || self.waited_millis.map(wait_step) != stored.waited_millis.map(wait_step)
