@@ -28,6 +28,8 @@ use crate::queue::table::Queues;
 
 /// A consumer that acknowledges nothing for so long is stalled, so no grace is longer.
 pub(crate) const STALL_MILLIS: u64 = 30_000;
+/// A consumer that returns within this time counts as connected throughout, as one that reconnects between batches.
+const RECONNECT_MILLIS_MAX: u64 = 1_000;
 const ROW_PREFIX: &[u8] = b"grace/";
 
 /// The grace of each session and shared subscription, by its queue.
@@ -44,6 +46,8 @@ pub(crate) struct Graces {
 struct Grace {
     ends_at: Mono,
     connected_at: Mono,
+    /// The last update during a connection, which includes its end.
+    seen_at: Option<Mono>,
     settled_bytes: u64,
     is_connected: bool,
     /// Whether the consumer's last acknowledgement has emptied the queue, and it has not returned to a backlog since.
@@ -60,10 +64,13 @@ impl Graces {
         let was_connected = std::mem::replace(&mut grace.is_connected, is_connected);
         let settled_bytes = std::mem::replace(&mut grace.settled_bytes, queue.settled_bytes());
         if !was_connected {
-            grace.connected_at = now;
+            if grace.seen_at.is_none_or(|seen| now.millis_since(seen) >= RECONNECT_MILLIS_MAX) {
+                grace.connected_at = now;
+            }
             grace.keeps_up &= !is_connected || queue.messages() == 0;
             return;
         }
+        grace.seen_at = Some(now);
 
         let has_acknowledged = settled_bytes != queue.settled_bytes();
         if has_acknowledged {

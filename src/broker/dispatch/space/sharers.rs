@@ -1,8 +1,10 @@
 //! The store keeps a message once for all queues, so a drop frees its room only when the last of them has dropped it.
 //!
 //! When a leftover pays with its oldest messages, the *sharers* drop them too: the other leftovers that subscribe to
-//! their topics. A sharer drops from its own head, no more bytes than it shares and no message that is newer, so a
-//! session that subscribed later loses nothing. A queue with under a hundredth of the disk is spared, so that a
+//! their topics. A sharer drops from its own head, and stops at a message that is newer or on another topic than the
+//! payer's. None drops a message that a bridge or a working consumer keeps anyway.
+//!
+//! A queue with under a hundredth of the disk is spared, so that a
 //! sleeping device keeps its commands, unless it and the smaller leftovers together exceed the leftovers' half.
 
 use std::collections::BTreeSet;
@@ -26,7 +28,7 @@ pub(super) fn least_sharer_bytes(leftovers: &[(QueueKey, QueueDiskUsage)], room:
 }
 
 /// Schedules the drop of `message`, with which `payer` has paid, for its sharers of at least `least_bytes`. Adds them
-/// to `sharers`.
+/// to `sharers`. Does nothing if a queue that is no leftover has a backlog from before that message.
 pub(super) fn schedule_shared_drop(
     dispatcher: &mut Dispatcher,
     payer: QueueKey,
@@ -34,6 +36,31 @@ pub(super) fn schedule_shared_drop(
     least_bytes: u64,
     sharers: &mut BTreeSet<QueueKey>,
 ) {
+    let mut found = Vec::new();
+    for key in receivers(dispatcher, message).into_iter().filter(|key| *key != payer) {
+        let (disk, queue) = (&dispatcher.disk, &dispatcher.queues[key]);
+        if !queue.is_persistent() || disk.files.of(queue) != disk.files.of(&dispatcher.queues[payer]) {
+            continue;
+        }
+
+        let is_leftover = disk.leftover_bytes(key, queue, dispatcher.owners()) == queue.bytes();
+        if !is_leftover && queue.waiting_since().is_some_and(|since| since <= message.published()) {
+            return;
+        }
+        if is_leftover && disk.footprints.of(queue).shares_and_holds(least_bytes) {
+            found.push(key);
+        }
+    }
+
+    for key in found {
+        dispatcher.disk.schedule_drop(key, &dispatcher.queues[key], 0, false).add_shared(message, payer);
+        sharers.insert(key);
+    }
+}
+
+/// The queues that `message` would join now.
+pub(super) fn receivers(dispatcher: &mut Dispatcher, message: &Message) -> Vec<QueueKey> {
+    let mut queues = Vec::new();
     for route in dispatcher.router.route_and_rule(message.topic()).0.iter() {
         let qos = match route.sink {
             Sink::Session(key) => {
@@ -41,18 +68,11 @@ pub(super) fn schedule_shared_drop(
             }
             Sink::Group(key) => Some(dispatcher.groups[key].qos_max()),
         };
-        let (_, key) = dispatcher.owners().queue_of(route.sink, TopicStorage::default());
-        let (disk, queue) = (&dispatcher.disk, &dispatcher.queues[key]);
-        let is_sharer = key != payer
-            && qos > Some(Qos::AtMostOnce)
-            && disk.leftover_bytes(key, queue, dispatcher.owners()) == queue.bytes()
-            && disk.files.of(queue) == disk.files.of(&dispatcher.queues[payer])
-            && disk.footprints.of(queue).shares_and_holds(least_bytes);
-        if is_sharer {
-            dispatcher.disk.schedule_drop(key, queue, 0, false).add_shared(message);
-            sharers.insert(key);
+        if qos > Some(Qos::AtMostOnce) {
+            queues.push(dispatcher.owners().queue_of(route.sink, TopicStorage::default()).1);
         }
     }
+    queues
 }
 
 #[cfg(test)]

@@ -116,6 +116,18 @@ fn a_waking_of_less_than_a_second_earns_nothing() {
 }
 
 #[test]
+fn a_consumer_that_reconnects_at_once_keeps_the_seconds_that_it_has_earned() {
+    let mut site = Site::new(BrokerConfig::default());
+    site.forget("importer", "local");
+    site.publish("local", 200);
+    for _ in 0..5 {
+        let conn = site.take_one_after("importer", 2);
+        site.rig.lose(conn);
+    }
+    assert_eq!(site.spared_secs(), 10);
+}
+
+#[test]
 fn a_crash_loop_does_not_renew_the_grace() {
     let mut site = site_in_outage();
     let conn = site.catch_up("logger", "local");

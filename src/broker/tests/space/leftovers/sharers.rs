@@ -74,6 +74,34 @@ fn sessions_that_share_only_with_each_other_keep_their_older_messages() {
 }
 
 #[test]
+fn a_sharer_keeps_the_older_commands_that_it_shares_with_nobody() {
+    let mut site = Site::new(BrokerConfig::default());
+    site.forget_sharer("laptop", "hall/#");
+    site.forget_sharer("panel", "hall/1");
+    site.forget("panel", "commands");
+    site.publish("commands", 5);
+    site.publish_in_turn(&["hall/0", "hall/0", "hall/1"].map(String::from), 190);
+
+    site.restart();
+    assert_eq!(site.publish("up/good", 40), 40);
+    assert_eq!((site.queue("laptop").1 > 0, site.queue("panel").1), (true, 0));
+}
+
+#[test]
+fn a_sharer_keeps_what_the_bridge_holds_anyway() {
+    let mut site = Site::new(BrokerConfig::default());
+    site.forget_sharer("laptop", "#");
+    site.forget_sharer("billing", "up/meter");
+    site.sharers.push(UP);
+    site.rig.lose(site.link);
+    site.publish_in_turn(&["up/meter".into()], 20);
+    site.publish_in_turn(&["hall/0".into()], 170);
+
+    site.publish("$queue/jobs", 30);
+    assert_eq!((site.queue("laptop").1 > 0, site.queue("billing").1), (true, 0));
+}
+
+#[test]
 fn a_sleeping_device_with_under_a_hundredth_of_the_disk_keeps_what_it_shares() {
     let mut site = Site::new(BrokerConfig::default());
     let halls = add_halls(&mut site, 2);
