@@ -68,3 +68,19 @@ fn a_taken_port_fails_each_start_without_a_copy() {
         assert_eq!(gateway.await_stop().code(), Some(1));
     }
 }
+
+#[test]
+fn a_start_fails_if_no_listener_gets_its_port() {
+    let (mut gateway, [plain, websocket]) = start();
+    let addresses = [gateway.address(), gateway.stomp_address(), plain, websocket];
+    gateway.kill();
+    let other_broker = addresses.map(|address| TcpListener::bind(address).unwrap());
+    for _ in 0..2 {
+        gateway.spawn();
+        assert_eq!(gateway.await_stop().code(), Some(1));
+    }
+
+    drop(other_broker);
+    gateway.restart();
+    gateway.assert_serves();
+}
