@@ -162,13 +162,14 @@ impl TcpHandle {
         self.0.as_ref()?.opened_over.clone()
     }
 
-    /// Prices all further bytes, which leave by this interface.
+    /// Prices all further bytes, which leave by this interface. Without a route, none can cross another interface.
     pub fn set_route(&self, interface: Option<&str>) {
         let Some(connection) = &self.0 else { return };
         // Read the kernel's counters first, so that the bytes so far are priced by the old interface.
         connection.read_kernel();
         let Connection { meter, opened_over, .. } = &**connection;
-        let is_metered = meter.counts(interface) || meter.counts(opened_over.as_deref());
+        let is_metered =
+            meter.counts(opened_over.as_deref()) || (interface.is_some() && meter.counts(interface));
         connection.change(|state| state.is_metered = is_metered);
     }
 
@@ -415,7 +416,7 @@ mod tests {
                 let before = meter.sum().sent;
                 converse(&mut near, &mut far).await;
                 let sent = meter.sum().sent - before;
-                let is_right = if (opened_over, route) == (wifi, wifi) { sent == 0 } else { sent > 200 * 50 };
+                let is_right = if opened_over == wifi && route != sim { sent == 0 } else { sent > 200 * 50 };
                 assert!(is_right, "{sent} bytes by {route:?}, opened over {opened_over:?}");
             }
         }

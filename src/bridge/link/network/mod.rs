@@ -177,7 +177,13 @@ impl RouteTracker {
     }
 
     pub(super) fn is_unmetered(&self) -> bool {
-        (self.was_opened_free || !self.is_open) && self.is_free(self.interface())
+        let has_free_route = self.is_free(self.interface());
+        // Keep the price of a connection that has no route for a moment: nothing crosses the SIM meanwhile.
+        if self.is_open {
+            self.was_opened_free && (has_free_route || self.interface().is_none())
+        } else {
+            has_free_route
+        }
     }
 
     fn is_free(&self, interface: Option<&str>) -> bool {
