@@ -234,7 +234,10 @@ impl Dispatcher {
                 // Stop while the next page is being read from disk. This function is called again when it arrives.
                 None if matches!(queue.load(), PageLoadState::Asked { .. }) => return,
                 None if queue.load() == PageLoadState::Idle && has_room => {
-                    self.queues[key].count_pass_read(now.mono);
+                    // Count no further page of a small queue, whose messages the pass steps over.
+                    if from == 0 {
+                        self.queues[key].count_pass_read(now.mono);
+                    }
                     return self.request_page(key, page, None);
                 }
                 None => break Some(retry_at(queue.serial(), now.mono)),
