@@ -478,6 +478,28 @@ fn a_queue_drops_while_it_is_full_and_its_loss_is_listed_for_an_hour() {
 }
 
 #[test]
+fn a_queue_that_drops_only_its_large_messages_is_a_present_problem_beside_an_idle_full_one() {
+    let queue = |name: &str, dropped: u64, is_full| QueueStatus {
+        name: format!("$queue/{name}"),
+        kind: QueueKind::Named,
+        messages: 5,
+        dropped: [("queue_full_oldest".to_owned(), dropped)].into(),
+        is_full,
+        ..QueueStatus::default()
+    };
+    let mut watch = OverviewSampler::default();
+    watch.sample_with_rates(&at(0));
+    watch.record_minute(&at(0));
+
+    let mut status = at(1);
+    status.traffic.dropped.insert("queue_full_oldest".into(), 48);
+    status.queues = vec![queue("idle", 1, true), queue("cam", 47, false)];
+    watch.sample_with_rates(&status);
+    let text = problems(&status, &facts(), &mut watch).remove(0).text;
+    assert!(text.starts_with("The queue cam is full and drops messages"), "{text}");
+}
+
+#[test]
 fn who_is_rejected_is_a_problem_until_it_is_here() {
     let rejection = RejectionView {
         cause: "wrong_password".into(),

@@ -43,15 +43,15 @@ pub(super) fn largest(broker: &Broker, most: usize) -> ListedQueues<'_> {
     ListedQueues { largest: largest.into_vec(), totals: total }
 }
 
-/// The local queue that has dropped the most messages for lack of room, whatever its size. One that is still full
-/// comes first.
+/// The local queue that has dropped the most messages for lack of room, whatever its size. One that has been
+/// emptied comes last.
 pub(super) fn most_dropping(broker: &Broker, wall: Wall) -> Option<QueueStatus> {
     if broker.stats().dropped_oldest + broker.stats().dropped_new == 0 {
         return None;
     }
     let dropping = broker.queues().filter(|queue| queue.counters.dropped_when_full() > 0);
     let local = dropping.map(|queue| queue.status(broker.calendar(), wall)).filter(QueueStatus::is_local);
-    local.max_by_key(|queue| (queue.is_full, dropped_when_full(&queue.dropped)))
+    local.max_by_key(|queue| (queue.messages > 0, dropped_when_full(&queue.dropped)))
 }
 
 /// The queues whose last dropped message exceeded their `bytes_max` by itself, each with the size of that message.
