@@ -4,7 +4,7 @@ use super::world::World;
 use crate::kit::{CheckResult, SECOND};
 
 const PLENTY_BYTES: u64 = 10_000_000_000;
-/// The gateway does not see what a peer sends to a connection that it has closed.
+/// A crash takes the part of the count that was not written yet.
 const COUNTED_PERCENT_MIN: u64 = 90;
 
 impl World {
@@ -27,7 +27,8 @@ impl World {
             for driver in &mut process.links {
                 driver.uplink.link.handle_retry(now);
             }
-            let carried = self.net.carried(site.host);
+            // The gateway does not see what a peer sends to a connection that it has closed.
+            let carried = self.net.carried_while_open(site.host);
             // uplink-details.md: a restored store has the count of its backup.
             if usage.period_bytes * 100 < carried * COUNTED_PERCENT_MIN && !self.sites[index].was_restored {
                 return Err(format!(

@@ -128,6 +128,8 @@ pub struct Net {
     cut_until: BTreeMap<Host, u64>,
     /// By host: the IP bytes that its uplink has carried.
     carried: BTreeMap<Host, u64>,
+    /// By host: those of them that were still on their way to a connection when the host closed it, or came later.
+    carried_in_vain: BTreeMap<Host, u64>,
     listening: BTreeSet<Host>,
     connections: BTreeMap<u64, Connection>,
     dialed: u64,
@@ -210,11 +212,25 @@ impl Net {
         connection.wire_bytes[socket.side] += from;
         connection.wire_bytes[1 - socket.side] += to;
         *self.carried.entry(host).or_default() += from + to;
+        self.note_bytes_in_vain(socket);
+    }
+
+    fn note_bytes_in_vain(&mut self, socket: Socket) {
+        if let Connection { uplink: Some(host), is_closed: [true, _], wire_bytes, .. } =
+            self.connections.get_mut(&socket.connection).unwrap()
+        {
+            *self.carried_in_vain.entry(*host).or_default() += std::mem::take(wire_bytes).iter().sum::<u64>();
+        }
     }
 
     /// What the carrier of this host's uplink has counted.
     pub fn carried(&self, host: Host) -> u64 {
         self.carried.get(host).copied().unwrap_or(0)
+    }
+
+    /// The part of it that the host's open connections have seen.
+    pub fn carried_while_open(&self, host: Host) -> u64 {
+        self.carried(host) - self.carried_in_vain.get(host).copied().unwrap_or(0)
     }
 
     /// The IP bytes that the dialing end has sent and received since the last call.
@@ -328,7 +344,9 @@ impl Net {
         pipe.ends_at = Some(pipe.ends_at.map_or(ends_at, |at| at.min(ends_at)));
         self.arrivals.insert((ends_at, connection.hosts[peer]));
         connection.is_closed[socket.side] = true;
-        if connection.is_closed[peer] || socket.side == 0 && connection.is_refused {
+        let is_over = connection.is_closed[peer] || socket.side == 0 && connection.is_refused;
+        self.note_bytes_in_vain(socket);
+        if is_over {
             self.connections.remove(&socket.connection);
         }
     }
