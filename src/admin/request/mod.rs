@@ -261,7 +261,7 @@ impl Requester {
         self.call(|reply| Request::Status(StatusRequest::Queues(which, reply))).await
     }
 
-    /// Checks a password. A timeout counts as [`Denied::Busy`].
+    /// Checks a password. A timeout counts as [`LoginDenial::Busy`].
     pub(crate) async fn check_login(&self, login: Login) -> LoginResult {
         self.call(|reply| Request::Login(login, reply)).await.unwrap_or(Err(LoginDenial::Busy))
     }

@@ -62,7 +62,7 @@ pub(super) enum PieceOutcome {
     /// The piece is a duplicate: all its bytes had come before.
     Known,
     /// The piece was the last one, and this is the whole payload. The stored pieces stay until they are
-    /// [removed](Pieces::remove).
+    /// [removed](IncompleteMessages::remove).
     Complete(Vec<u8>),
     /// The piece cannot be used, for this reason. The gateway must resend the message from its first piece.
     Unusable(&'static str),

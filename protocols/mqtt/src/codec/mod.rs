@@ -1,7 +1,7 @@
 //! Bytes to packets and back.
 //!
 //! A driver looks at the start of its input with [`peek`], which applies the size limit before the body has
-//! arrived, and decodes a complete packet with [`decode`]; [`decode_next`] does both. Packets are written
+//! arrived, and decodes a complete packet with [`decode()`]; [`decode_next`] does both. Packets are written
 //! with the methods of [`Encode`]; [`encode_publish_header`] leaves the payload to the caller.
 
 mod decode;

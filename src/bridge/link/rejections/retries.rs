@@ -110,7 +110,7 @@ impl RejectionTracker {
     }
 
     /// Lets one message be sent again that was suspended for repeated failures: the oldest in
-    /// [`Deferred`](super::State::Deferred), or else the one whose latest try is longest ago.
+    /// [`Deferred`](super::state::SuspicionState::Deferred), or else the one whose latest try is longest ago.
     pub(super) fn retry_one(&mut self, window: &mut Window) {
         let suspended = window.entries().filter(|(_, entry)| entry.state().is_suspended());
         let rank = |entry: &Entry| entry.state().is_in_quarantine().then(|| entry.sequence());
