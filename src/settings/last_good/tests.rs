@@ -103,7 +103,7 @@ fn an_invalid_line_holds_back_no_removal_and_no_other_file() {
         (users(&["ann"]) + "pump:*", 1),
         (users(&["ann"]) + "bob:$argon2id$v=19\n", 1),
         (users(&["ann"]) + "a stray line\n", 1),
-        (users(&["ann", "pump", "pump"]), 1),
+        (users(&["ann", "pump"]) + &users(&["pump"]).replace("$AQEB", "$AgEB"), 1),
         (users(&["ann"]) + &users(&["bob"]).replace("m=7168", "m=65536"), 1),
         ("pump:*\n".to_owned(), 0),
     ] {
