@@ -12,7 +12,13 @@ from typing import NamedTuple, TypeVar
 from .. import readings
 from ..central import Settings
 from ..devices import PASSWORD, Client, Publishing
-from ..gateways import RECIPE_IN_FLIGHT, Gateway, Passwords, generate_password, numbered_user
+from ..gateways import (
+    RECIPE_IN_FLIGHT,
+    Gateway,
+    Passwords,
+    generate_password,
+    numbered_user,
+)
 from ..jobs import Job
 from ..site import Site, open_site
 from ..system import sleep_until
