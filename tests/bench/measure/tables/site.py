@@ -15,6 +15,7 @@ from ..devices import PASSWORD, Client, Publishing
 from ..gateways import (
     RECIPE_IN_FLIGHT,
     Gateway,
+    NatsLeaf,
     Passwords,
     generate_password,
     numbered_user,
@@ -185,7 +186,8 @@ def _drain(gateway: Gateway, backlog: int) -> Cost:
 
 
 def _login_seconds(gateway: Gateway, users: int) -> float:
-    generated = gateway.passwords and gateway.passwords.generated
+    passwords = None if isinstance(gateway, NatsLeaf) else gateway.passwords
+    generated = passwords and passwords.generated
     password = generated.text if generated else PASSWORD
 
     def log_in(user: str) -> Client:
