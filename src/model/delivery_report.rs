@@ -11,7 +11,7 @@ pub const RULES_MAX: usize = 64;
 /// The most bytes of a command's payload that its report repeats.
 pub const PAYLOAD_BYTES_MAX: usize = 256;
 /// The most memory of open commands and of unpublished reports together, in bytes.
-pub const MEMORY_BYTES_MAX: usize = 13 << 20;
+pub const MEMORY_BYTES_MAX: usize = 16 << 20;
 /// How the JSON of each report begins: no other member has a name that sorts before this one.
 pub const REPORT_START: &[u8] = br#"{"delivery_report":""#;
 /// The last levels of a rule's five topics.

@@ -30,9 +30,9 @@ use copy::{CommandCopy, StoredState, number_of_row, row_key};
 
 /// The most memory of open copies, in bytes: enough for 10,000 with a long payload. Beyond it the oldest is
 /// reported as untracked, so that a dead device cannot stop the reports of the others.
-const OPEN_BYTES_MAX: usize = 10_752 << 10;
+const OPEN_BYTES_MAX: usize = 11 << 20;
 /// The most memory of one command's copies, in bytes. It also bounds their rows, which are written in one step.
-const COMMAND_BYTES_MAX: usize = 2 << 20;
+const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// The time after which a report is published again if the disk had no room for it.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 

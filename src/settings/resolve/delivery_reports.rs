@@ -63,7 +63,7 @@ mod tests {
             let parts = memory_parts(&Case::new(text).settings().limits, &[], &[]);
             parts.into_iter().find(|(name, _)| name == "delivery reports").map(|(_, bytes)| bytes)
         };
-        assert_eq!([part(ONE), part("")], [Some(26 << 20), None]);
+        assert_eq!([part(ONE), part("")], [Some(32 << 20), None]);
     }
 
     #[test]

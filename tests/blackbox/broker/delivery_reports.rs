@@ -171,7 +171,7 @@ fn a_reload_applies_the_table_and_the_status_shows_its_figures() {
         reload.contains("no out rule forwards reports/delivered") && !reload.contains("restart"),
         "{reload}"
     );
-    assert_eq!(worst_case() - before, 26 << 20);
+    assert_eq!(worst_case() - before, 32 << 20);
 
     for topic in ["valve/commands/state", "misspelt/commands/state"] {
         sender(&gateway).publish(&Message::new(topic, "open", 1)).unwrap();
@@ -235,6 +235,6 @@ fn ten_thousand_open_commands_stay_within_the_memory_that_check_prints() {
     assert!(line.contains("32.0 MiB"), "{line}");
     eprintln!("peaks without reports: {without:?}; with them: {with:?}");
     for (with, without) in with.into_iter().zip(without) {
-        assert!(with <= without + (26 << 20), "{with} bytes with reports, and {without} without");
+        assert!(with <= without + (32 << 20), "{with} bytes with reports, and {without} without");
     }
 }
