@@ -156,8 +156,10 @@ impl UplinkHistory {
             // End the recorded outage: the link has connected and dropped again since the last sample.
             recorded.is_ongoing = false;
         }
+        // A failback has a short gap too, in which the link still has the primary's error.
+        let has_failed = error.is_some() && !self.outages.iter().any(|recorded| recorded.is_at_standby);
         let millis = match offline_ms {
-            Some(millis) if error.is_some() || millis >= CONNECTING_MILLIS => millis,
+            Some(millis) if has_failed || millis >= CONNECTING_MILLIS => millis,
             None if has_reconnected => link.progress.last_outage_ms,
             _ => return,
         };
@@ -250,8 +252,9 @@ mod tests {
         sample(watch, 45, at_standby(connected(40, 1)));
         assert_eq!(outages(&sample(watch, 100, at_standby(connected(40, 1)))), [(10, 90, true)]);
 
-        sample(watch, 205, at_standby(offline(5, 1)));
+        sample(watch, 215, at_standby(offline(15, 1)));
         sample(watch, 225, at_standby(connected(220, 2)));
+        sample(watch, 610, offline(0, 2));
         sample(watch, 615, connected(610, 3));
         let history = sample(watch, 700, connected(610, 3));
         assert_eq!((outages(&history), history.outages_total), (vec![(200, 20, false), (10, 600, false)], 2));
