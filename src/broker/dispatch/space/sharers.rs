@@ -38,7 +38,8 @@ pub(super) fn schedule_shared_drop(
 ) {
     let mut found = Vec::new();
     for key in receivers(dispatcher, message).into_iter().filter(|key| *key != payer) {
-        let (disk, queue) = (&dispatcher.disk, &dispatcher.queues[key]);
+        let disk = &dispatcher.disk;
+        let queue = &dispatcher.queues[key];
         if !queue.is_persistent() || disk.files.of(queue) != disk.files.of(&dispatcher.queues[payer]) {
             continue;
         }
