@@ -6,7 +6,7 @@ use tidegate_model::api::SavedStateKind;
 use tidegate_model::bridge::{BRIDGE_PREFIX, is_fleet_response};
 use tidegate_model::status::ForwardedQueue;
 use tidegate_model::status::{BridgeStatus, LinkSnapshot, UpstreamsStatus};
-use tidegate_model::{ConnId, DeliveryOptions, DropCause, Message, Now, Outflow, SessionKey, Wall};
+use tidegate_model::{ConnId, DeliveryOptions, DropCause, Message, Now, SessionKey, Wall};
 
 use super::BridgeServices;
 use crate::Broker;
@@ -123,7 +123,7 @@ impl Broker {
 
     /// Replaces one kind of saved state of a bridge that has a session. Without texts it is removed.
     pub fn update_saved_state(&mut self, kind: SavedStateKind, client_id: &str, texts: &[String]) {
-        if self.dispatcher.sessions.of_client(client_id).is_some() {
+        if self.view().sessions.of_client(client_id).is_some() {
             self.bridges.saved_state.renew(kind, client_id, texts, &mut self.dispatcher.journal);
         }
     }
@@ -131,7 +131,7 @@ impl Broker {
     /// Makes the bridge `name`, or every bridge, resend all its retained values behind its backlog, and stop
     /// waiting for an unpacker. Returns the names of the bridges that forward retained values.
     pub fn resend_retained(&mut self, name: Option<&str>, now: Now) -> Vec<String> {
-        let awaits_unpacker = |of: &str| self.dispatcher.retained.bridge_status(of, now.wall).awaits_unpacker;
+        let awaits_unpacker = |of: &str| self.view().retained.bridge_status(of, now.wall).awaits_unpacker;
         let is_ended = |of: &str| name.is_none_or(|name| name == of) && awaits_unpacker(of);
         let links = self.bridges.saved_state.all(SavedStateKind::Packs).map(|(link, _)| link.to_owned());
         let ended: Vec<String> = links.filter(|link| bridge_name(link).is_some_and(is_ended)).collect();
@@ -145,7 +145,7 @@ impl Broker {
     /// Gives a bridge the response to a [remote request](super::remote_requests). It is lost if the central
     /// broker is offline. Its topic begins with `FLEET_RESPONSE_PREFIX`.
     pub fn respond_to_request(&mut self, link: &str, response: &Message) {
-        let sessions = &self.dispatcher.sessions;
+        let sessions = self.view().sessions;
         if let Some(key) = sessions.of_client(link).filter(|key| sessions[*key].kind().is_bridge()) {
             self.dispatcher.deliver_unqueued(key, response, DeliveryOptions::default());
         }
@@ -153,11 +153,10 @@ impl Broker {
 
     /// Counts a QoS 0 message as dropped because the channel to the bridge on `conn` was full.
     pub fn count_undelivered(&mut self, conn: ConnId, message: &Message) {
-        if let Some(key) = self.dispatcher.sessions.of_conn(conn)
+        if let Some(key) = self.view().sessions.of_conn(conn)
             && !is_fleet_response(message)
         {
-            let queue = &mut self.dispatcher.queues[self.dispatcher.sessions[key].queue()];
-            queue.unqueued_left_with(Outflow::Dropped(DropCause::Qos0Congested), 1, message);
+            self.dispatcher.drop_unqueued(key, DropCause::Qos0Congested, message);
         }
     }
 }

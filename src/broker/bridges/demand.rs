@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 
 use tidegate_model::{BrokerConfig, ClientEvent, ConnId, SessionKey, Wall, topic};
 
-use crate::dispatch::effects::Effect;
 use crate::journal::CommitPoint;
 use crate::session::Session;
 use crate::session::table::Sessions;
@@ -169,7 +168,8 @@ impl SubscriptionDemand {
 
     /// Tells bridges at once that new subscriptions have changed what they watch. The report itself may wait
     /// for the bridge or for the store, and later messages would overtake it.
-    pub(crate) fn announce(&mut self, sessions: &Sessions, effects: &mut Vec<Effect>, now: Wall) {
+    pub(crate) fn announce(&mut self, sessions: &Sessions, now: Wall) -> Vec<(ConnId, ClientEvent)> {
+        let mut events = Vec::new();
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.has_changed && !watcher.is_announced)
         {
             if sessions.of_conn(watcher.conn) != Some(watcher.session) {
@@ -179,9 +179,10 @@ impl SubscriptionDemand {
             let link_sessions = sessions.all_of_link(sessions[watcher.session].client_id());
             for conn in link_sessions.filter_map(|key| sessions[key].conn()) {
                 let event = ClientEvent::WantedChanged { response_number: watcher.reports + 1, at: now };
-                effects.push(Effect::Client(conn, event));
+                events.push((conn, event));
             }
         }
+        events
     }
 
     /// The reports for the bridges that have asked and have news, each with the commit point that it waits for. The

@@ -38,7 +38,7 @@ impl FirstJobWaits {
 
     /// Responds to the `Sync` of any session, or keeps it until that session's wait ends.
     pub(crate) fn sync(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, tag: ReplyTag) {
-        match self.0.iter_mut().find(|wait| Some(wait.conn) == dispatcher.sessions[key].conn()) {
+        match self.0.iter_mut().find(|wait| Some(wait.conn) == dispatcher.view().sessions[key].conn()) {
             Some(wait) => wait.syncs.push(tag),
             None => send_synced(dispatcher, key, tag),
         }
@@ -52,7 +52,7 @@ impl FirstJobWaits {
     /// Ends the waits whose reads have ended or are overdue. Call it after each page, and at the deadline.
     pub(crate) fn poll(&mut self, dispatcher: &mut Dispatcher, now: Mono) {
         self.0.retain(|wait| {
-            let Some(key) = dispatcher.sessions.of_conn(wait.conn) else { return false };
+            let Some(key) = dispatcher.view().sessions.of_conn(wait.conn) else { return false };
             let goes_on = now < wait.until && dispatcher.view().is_reading_first_jobs(key);
             if !goes_on {
                 for &tag in &wait.syncs {

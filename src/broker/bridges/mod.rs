@@ -142,8 +142,8 @@ impl BridgeServices {
 
     /// A bridge asks which filters below `filters` local clients want.
     pub(crate) fn watch(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, filters: &[Box<str>]) {
-        if dispatcher.sessions[key].kind().is_bridge() {
-            self.demand.watch(key, filters, &dispatcher.sessions, &dispatcher.limits);
+        if dispatcher.view().sessions[key].kind().is_bridge() {
+            self.demand.watch(key, filters, dispatcher.view().sessions, &dispatcher.limits);
             self.report_demand(dispatcher, CommitPoint::PAST);
         }
     }
@@ -151,7 +151,9 @@ impl BridgeServices {
     /// Tells waiting bridges about changed demand. Call it after subscriptions have changed, with the commit point
     /// at which they are durable.
     pub(crate) fn report_demand(&mut self, dispatcher: &mut Dispatcher, after: CommitPoint) {
-        for (key, after, event) in self.demand.take_reports(after, &dispatcher.sessions, &dispatcher.limits) {
+        for (key, after, event) in
+            self.demand.take_reports(after, dispatcher.view().sessions, &dispatcher.limits)
+        {
             dispatcher.send_ack(key, after, event);
         }
     }

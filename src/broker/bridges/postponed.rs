@@ -40,16 +40,15 @@ impl BridgeServices {
             return self.remove_rejected(dispatcher, key, id, message, None, now);
         };
         if dispatcher.view().misses_dead_letter(&target, message, RejectedBy::CentralBroker, now) {
-            dispatcher.queues[dispatcher.sessions[key].queue()]
-                .record_dropped_topic(Outflow::settled(false), message);
+            dispatcher.record_dropped_topic(key, Outflow::settled(false), message);
             return self.settle_rejected(dispatcher, key, id, Outflow::settled(false), now);
         }
 
         let rejected = RejectedDelivery {
             session: key,
-            conn: dispatcher.sessions[key].conn(),
+            conn: dispatcher.view().sessions[key].conn(),
             id,
-            place: place_of(&dispatcher.sessions[key], id),
+            place: place_of(&dispatcher.view().sessions[key], id),
             message: message.clone(),
             displaces_leftovers: dispatcher.view().dead_letter_room(&target) != DeadLetterRoom::Taken,
             target,
@@ -65,7 +64,7 @@ impl BridgeServices {
             let RejectedDelivery { session: key, conn, id, place, ref message, ref target, .. } = rejected;
             // Skip a message that is no longer in flight: a link that has attached anew gets it again.
             let is_in_flight = |session: &Session| session.conn() == conn && place_of(session, id) == place;
-            if !dispatcher.sessions.get(key).is_some_and(is_in_flight) {
+            if !dispatcher.view().sessions.get(key).is_some_and(is_in_flight) {
                 continue;
             }
 
@@ -105,12 +104,12 @@ impl BridgeServices {
             return dispatcher.reject_job(key, job, message, now);
         }
 
-        let session = &dispatcher.sessions[key];
         let outflow = if target.is_some() { Outflow::DeadLetter } else { Outflow::settled(false) };
-        dispatcher.queues[session.queue()].record_dropped_topic(outflow, message);
+        dispatcher.record_dropped_topic(key, outflow, message);
         if let Some(name) = target {
             let date = dispatcher.calendar.date(now.wall);
-            let letter = dead_letter(message, session.client_id(), DeadLetterReason::Poison, 0, date);
+            let bridge = dispatcher.view().sessions[key].client_id();
+            let letter = dead_letter(message, bridge, DeadLetterReason::Poison, 0, date);
             if !dispatcher.put_dead_letter(&format!("{QUEUE_PREFIX}{name}"), letter, message.qos(), now) {
                 return self.postpone_rejected(dispatcher, key, id, name, now);
             }
@@ -143,11 +142,8 @@ impl BridgeServices {
         now: Now,
     ) {
         self.postponed_check_at.get_or_insert(now.mono.plus_millis(CHECK_MILLIS));
-        if let Some(job) = dispatcher.view().job_in_flight(key, id) {
-            dispatcher.postpone_job(key, &job, now);
-        } else if dispatcher.sessions[key].postpone(id, &mut dispatcher.queues) {
+        if dispatcher.postpone(key, id, now) {
             warn_postponed(dispatcher, key, target);
-            dispatcher.pump_session(key, now);
         }
     }
 
@@ -158,8 +154,8 @@ impl BridgeServices {
             return Vec::new();
         }
         let has_stuck_jobs = resume_jobs(dispatcher, now);
-        let postponed = |queue| dispatcher.queues[queue].messages_postponed();
-        let bridges = dispatcher.sessions.iter().filter(|(_, session)| session.kind().is_bridge());
+        let postponed = |queue| dispatcher.view().queues[queue].messages_postponed();
+        let bridges = dispatcher.view().sessions.iter().filter(|(_, session)| session.kind().is_bridge());
         let with_postponed = bridges.filter(|(_, session)| postponed(session.queue()) > 0);
         let (free, stuck): (Vec<_>, Vec<_>) = with_postponed
             .map(|(key, _)| key)
@@ -202,20 +198,20 @@ fn warn_postponed(dispatcher: &mut Dispatcher, key: SessionKey, dead_letters: &s
 
 /// Gives bridges the postponed jobs that now fit among the dead letters. Returns whether others remain.
 fn resume_jobs(dispatcher: &mut Dispatcher, now: Now) -> bool {
-    let with_postponed = dispatcher.groups.iter().filter(|(_, group)| group.has_postponed());
+    let with_postponed = dispatcher.view().groups.iter().filter(|(_, group)| group.has_postponed());
     let with_postponed: Vec<_> = with_postponed.map(|(key, _)| key).collect();
     for &key in &with_postponed {
-        let group = &dispatcher.groups[key];
-        let is_abandoned = group.bridges(&dispatcher.sessions).next().is_none();
+        let group = &dispatcher.view().groups[key];
+        let is_abandoned = group.bridges(dispatcher.view().sessions).next().is_none();
         let has_room = !dispatcher.view().is_dead_letter_queue(key)
             && has_room_for(dispatcher.view(), group.name(), group.postponed_count());
         if has_room || is_abandoned {
-            dispatcher.groups[key].resume_postponed();
+            dispatcher.resume_postponed(key);
         }
         // Pump the queue in any case: the jobs behind the postponed ones may have lacked memory until now.
         dispatcher.pump_group(key, now);
     }
-    with_postponed.iter().any(|key| dispatcher.groups[*key].has_postponed())
+    with_postponed.iter().any(|key| dispatcher.view().groups[*key].has_postponed())
 }
 
 fn has_room_for_postponed(view: CoreView<'_>, key: SessionKey) -> bool {

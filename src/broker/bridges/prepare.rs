@@ -10,20 +10,16 @@ use tidegate_model::api::{RetainHandling, SavedStateKind, SubscribeFilter};
 use tidegate_model::bridge::BRIDGE_PREFIX;
 use tidegate_model::bridge::retained::RetainedBridge;
 use tidegate_model::bridge::sharding::ShardingConfig;
-use tidegate_model::{CloseReason, Now, Priority, SessionExpiry, SessionKey, SharedSort, topic};
+use tidegate_model::{CloseReason, Now, Priority, SessionKey, SharedSort};
 
 use super::unmatched::{has_unmatched, out_filters};
 use super::{AbandonedQueue, LinkSessionConfig};
 use crate::Broker;
-use crate::dispatch::{Dispatcher, Timer};
-use crate::session::RetainedJob;
-use crate::session::share::BridgeShare;
-use crate::session::table::Sessions;
 
 impl Broker {
     /// Whether the session of any link has subscriptions. That of a removed bridge has none.
     pub fn has_subscribed_link(&self) -> bool {
-        let sessions = &self.dispatcher.sessions;
+        let sessions = self.view().sessions;
         let mut of_links =
             sessions.by_client().iter().filter(|(client_id, _)| client_id.starts_with(BRIDGE_PREFIX));
         of_links.any(|(_, key)| !sessions[*key].subscriptions().is_empty())
@@ -34,8 +30,7 @@ impl Broker {
     /// is returned otherwise.
     pub fn prepare_links(&mut self, links: &[LinkSessionConfig], now: Now) -> Vec<AbandonedQueue> {
         self.operate.outdate_counts();
-        let all =
-            self.dispatcher.sessions.by_client().iter().map(|(client_id, key)| (client_id.clone(), *key));
+        let all = self.view().sessions.by_client().iter().map(|(client_id, key)| (client_id.clone(), *key));
         let mut before: Vec<_> = all.filter(|(client_id, _)| client_id.starts_with(BRIDGE_PREFIX)).collect();
         before.shared_sort();
         for (_, key) in &before {
@@ -46,7 +41,7 @@ impl Broker {
         let keys: Vec<SessionKey> = links.iter().map(|link| self.prepare_link(link)).collect();
         for (link, key) in links.iter().zip(keys) {
             self.unsubscribe_all_but(key, &link.filters, now);
-            set_share(&mut self.dispatcher.sessions, key, link);
+            self.dispatcher.set_bridge_share(key, link);
         }
         before.retain(|(client_id, _)| links.iter().all(|link| link.client_id != *client_id));
         before.into_iter().filter_map(|(client_id, _)| self.abandon_link(client_id, now)).collect()
@@ -75,12 +70,8 @@ impl Broker {
         let removed = self.bridges.removed_filters(key, filters.as_deref().unwrap_or_default(), tables);
         let filters = if removed.is_empty() { None } else { filters };
         let has_changed = tables.own(key).out_filters() != filters.as_ref();
-        self.bridges.saved_state.renew(
-            SavedStateKind::RemovedOutFilters,
-            &client_id,
-            &removed,
-            &mut self.dispatcher.journal,
-        );
+        let journal = &mut self.dispatcher.journal;
+        self.bridges.saved_state.renew(SavedStateKind::RemovedOutFilters, &client_id, &removed, journal);
         if !has_changed {
             return;
         }
@@ -88,29 +79,19 @@ impl Broker {
             // Close the bridge's local connection, so that messages in flight or postponed meet the new rules too.
             self.close(key, CloseReason::Administrative, now);
         }
-        let dispatcher = &mut self.dispatcher;
-        for queue in dispatcher.sessions[key].queues(&dispatcher.groups) {
-            dispatcher.queues[queue].set_out_filters(filters.clone());
-        }
-        let timer = Timer::CountUnmatched(dispatcher.queues.reference(dispatcher.sessions[key].queue()));
-        dispatcher.timers.cancel_all(&timer);
-        if filters.is_some() {
-            dispatcher.timers.set(now.mono, timer);
-        }
+        self.dispatcher.set_out_filters(key, filters.as_ref(), now);
     }
 
     fn prepare_link(&mut self, link: &LinkSessionConfig) -> SessionKey {
-        let known = self.dispatcher.sessions.of_client(&link.client_id);
-        let key =
-            known.unwrap_or_else(|| self.dispatcher.create_session(&link.client_id, SessionExpiry::Never));
-        let session = &mut self.dispatcher.sessions[key];
-        session.assign_to_bridge(link.keep_qos0.clone());
-        session.needs_unmetered = link.needs_unmetered;
-        session.best_effort = link.best_effort.clone().map(Box::new);
-        never_expire(&mut self.dispatcher, key, known.is_none());
-        self.follow_exclusions(key, link);
+        let saved_state = &mut self.bridges.saved_state;
+        let excluded_before = saved_state.of(SavedStateKind::Exclusions, &link.client_id);
+        let key = self.dispatcher.prepare_bridge_session(link);
+        self.dispatcher.replace_exclusions(key, link, excluded_before);
+        let journal = &mut self.dispatcher.journal;
+        saved_state.renew(SavedStateKind::Exclusions, &link.client_id, &link.exclusions, journal);
+
         for mut asked in link.filters.iter().cloned() {
-            let sessions = &self.dispatcher.sessions;
+            let sessions = self.view().sessions;
             let has_it = |other: SessionKey| {
                 other != key && sessions[other].subscriptions().contains_key(&asked.filter)
             };
@@ -126,74 +107,23 @@ impl Broker {
         key
     }
 
-    /// Applies the session's exclusions, before its new subscriptions. Topics that are no longer excluded are
-    /// like those of a new rule: if the retained sync does not cover them, their values are forwarded once.
-    fn follow_exclusions(&mut self, key: SessionKey, link: &LinkSessionConfig) {
-        let Dispatcher { router, sessions, journal, .. } = &mut self.dispatcher;
-        router.set_exclusions(key, &link.exclusions);
-        let mut lifted = self.bridges.saved_state.of(SavedStateKind::Exclusions, &link.client_id);
-        lifted.retain(|filter| !link.exclusions.contains(filter));
-        self.bridges.saved_state.renew(
-            SavedStateKind::Exclusions,
-            &link.client_id,
-            &link.exclusions,
-            journal,
-        );
-        for asked in &link.filters {
-            let is_new = !sessions[key].subscriptions().contains_key(&asked.filter);
-            if is_new || asked.options.retain_handling == RetainHandling::Skip {
-                continue;
-            }
-            for filter in lifted.iter().filter_map(|lifted| topic::intersection(lifted, &asked.filter)) {
-                let qos = asked.options.qos;
-                sessions[key].plan_retained(RetainedJob {
-                    filter: filter.into(),
-                    after: None,
-                    qos,
-                    ids: None,
-                });
-            }
-        }
-    }
-
     fn abandon_link(&mut self, client_id: Arc<str>, now: Now) -> Option<AbandonedQueue> {
-        let key = self.dispatcher.sessions.of_client(&client_id)?;
+        let key = self.view().sessions.of_client(&client_id)?;
         self.close(key, CloseReason::Administrative, now);
         self.unsubscribe_all_but(key, &[], now);
-        self.dispatcher.sessions[key].abandon();
-        let messages = self.dispatcher.session_queues().of(key).map(|queue| queue.messages()).sum();
+        let messages = self.dispatcher.abandon_bridge_session(key);
         if messages == 0 {
             self.end_session(key, now);
             return None;
         }
-        never_expire(&mut self.dispatcher, key, false);
         Some(AbandonedQueue { client_id, messages })
     }
 
     fn unsubscribe_all_but(&mut self, key: SessionKey, kept: &[SubscribeFilter], now: Now) {
-        let filters = self.dispatcher.sessions[key].subscriptions().keys();
+        let filters = self.view().sessions[key].subscriptions().keys();
         let removed = filters.filter(|filter| kept.iter().all(|asked| asked.filter != **filter));
         for filter in removed.cloned().collect::<Vec<_>>() {
             self.unsubscribe_one(key, &filter, now);
         }
     }
-}
-
-/// Removes the expiry of a bridge's session, which a stored row may have like that of a client.
-fn never_expire(dispatcher: &mut Dispatcher, key: SessionKey, is_new: bool) {
-    let session = &mut dispatcher.sessions[key];
-    let had_end = session.grant_expiry(SessionExpiry::Never);
-    dispatcher.timers.set_session_end(key, session, None);
-    if is_new || had_end {
-        session.store(&mut dispatcher.journal);
-    }
-}
-
-/// Says which messages the session leaves to the other queues of its link.
-fn set_share(sessions: &mut Sessions, key: SessionKey, link: &LinkSessionConfig) {
-    let main = Priority::split(&link.client_id).and_then(|(link, _)| sessions.of_client(link)).unwrap_or(key);
-    let priority = link.priority.clone();
-    let live = link.live;
-    let is_shared = main != key || priority.is_some() || live.is_some();
-    sessions[key].configure_share(is_shared.then(|| BridgeShare { priority, live, ..BridgeShare::of(main) }));
 }

@@ -81,24 +81,21 @@ impl BridgeServices {
         counted: QueueRef,
         now: Now,
     ) {
-        let Some(queue) = dispatcher.queues.current(counted) else { return };
+        let Some(queue) = dispatcher.view().queues.current(counted) else { return };
         let Some(range) = queue.uncounted() else {
-            let queue = &mut dispatcher.queues[counted.key];
-            queue.count_unmatched(0, Seq::MAX);
+            dispatcher.count_unmatched(counted.key, &[], Seq::MAX);
             // Forget the removed rules if nothing waits for them, so that the next start need not count again.
-            if let QueueOwner::Session(key) = queue.owner()
+            if let QueueOwner::Session(key) = dispatcher.view().queues[counted.key].owner()
                 && !has_unmatched(dispatcher.session_queues(), key)
             {
-                let Dispatcher { sessions, groups, queues, journal, .. } = dispatcher;
+                let client_id = dispatcher.view().sessions[key].client_id().clone();
                 self.saved_state.renew(
                     SavedStateKind::RemovedOutFilters,
-                    sessions[key].client_id(),
+                    &client_id,
                     &[],
-                    journal,
+                    &mut dispatcher.journal,
                 );
-                for queue in sessions[key].queues(groups) {
-                    queues[queue].set_out_filters(None);
-                }
+                dispatcher.set_out_filters(key, None, now);
             }
             return;
         };
@@ -106,9 +103,7 @@ impl BridgeServices {
         {
             Some(part) if part.is_unavailable => FILE_UNAVAILABLE_MILLIS,
             Some(part) => {
-                let queue = &mut dispatcher.queues[counted.key];
-                let messages = part.entries.iter().filter(|entry| queue.is_unmatched(entry)).count();
-                queue.count_unmatched(messages as u64, part.next);
+                dispatcher.count_unmatched(counted.key, &part.entries, part.next);
                 STEP_MILLIS
             }
             None => STEP_MILLIS,

@@ -33,7 +33,7 @@ impl Broker {
 
     /// Ends a connection whose login is no longer valid; `false` when it has ended already.
     pub fn end_login(&mut self, conn: ConnId, now: Now) -> bool {
-        let Some(key) = self.dispatcher.sessions.of_conn(conn) else { return false };
+        let Some(key) = self.view().sessions.of_conn(conn) else { return false };
         self.dispatcher.stats.logins_ended += 1;
         self.dispatcher.record_rejection(key, "", |_| (RejectionCause::LoginEnded, String::new()));
         self.close(key, CloseReason::NotAuthorized, now)
@@ -41,7 +41,7 @@ impl Broker {
 
     /// Who the client of a connection is.
     pub fn identity(&self, conn: ConnId) -> Identity {
-        let sessions = &self.dispatcher.sessions;
+        let sessions = self.view().sessions;
         sessions.of_conn(conn).and_then(|key| sessions[key].identity().cloned()).unwrap_or_default()
     }
 
@@ -52,13 +52,13 @@ impl Broker {
 
     /// The client identifier of a connection's session; `None`: it has none.
     pub fn client_id(&self, conn: ConnId) -> Option<Arc<str>> {
-        let sessions = &self.dispatcher.sessions;
+        let sessions = self.view().sessions;
         sessions.of_conn(conn).map(|key| sessions[key].client_id().clone())
     }
 
     /// Every connection and who its client is; `None`: anonymous.
     pub fn logins(&self) -> impl Iterator<Item = (ConnId, Option<&Identity>)> {
-        let sessions = &self.dispatcher.sessions;
+        let sessions = self.view().sessions;
         sessions.by_conn().iter().map(|(conn, key)| (*conn, sessions[*key].identity()))
     }
 

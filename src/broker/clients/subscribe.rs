@@ -10,7 +10,6 @@ use super::verbose;
 use crate::Broker;
 use crate::dispatch::publish::backpressure::CommandOutcome;
 use crate::journal::CommitPoint;
-use crate::session::RetainedJob;
 use crate::session::rows::{encode_subscription, numbered_key};
 
 impl Broker {
@@ -32,12 +31,12 @@ impl Broker {
                     stored |= done.stored;
                     joined.extend(done.group);
                     let granted = SubscribeOutcome::Granted(asked.options.qos);
-                    verbose::subscribed(&self.dispatcher.sessions[key], &asked.filter, granted);
+                    verbose::subscribed(&self.view().sessions[key], &asked.filter, granted);
                     granted
                 }
                 Err(rejected) => {
                     is_rejected = true;
-                    verbose::subscribed(&self.dispatcher.sessions[key], &asked.filter, rejected);
+                    verbose::subscribed(&self.view().sessions[key], &asked.filter, rejected);
                     self.dispatcher.record_rejected_subscribe(key, &asked.filter, rejected);
                     rejected
                 }
@@ -46,7 +45,7 @@ impl Broker {
         let after = if stored {
             self.dispatcher.journal.commit_point()
         } else {
-            self.dispatcher.sessions[key].selected_at()
+            self.view().sessions[key].selected_at()
         };
         let event = ClientEvent::Subscribed { tag, outcomes };
         let handled = CommandOutcome::acknowledged(&event, is_rejected);
@@ -54,7 +53,9 @@ impl Broker {
         for group in joined {
             self.dispatcher.pump_group(group, now);
         }
-        self.bridges.demand.announce(&self.dispatcher.sessions, &mut self.dispatcher.effects, now.wall);
+        for (conn, event) in self.bridges.demand.announce(self.dispatcher.view().sessions, now.wall) {
+            self.dispatcher.send_now(conn, event);
+        }
         self.bridges.report_demand(&mut self.dispatcher, after);
         self.dispatcher.wake_retained(key);
         self.dispatcher.run_retained(now);
@@ -69,7 +70,7 @@ impl Broker {
     ) -> Result<GrantedSubscription, SubscribeOutcome> {
         let filter = self.dispatcher.check_subscription(key, asked)?;
         let to_queue = topic::is_queue(&filter.filter);
-        let old = self.dispatcher.sessions[key].subscriptions().get(&*asked.filter).copied();
+        let old = self.view().sessions[key].subscriptions().get(&*asked.filter).copied();
         if to_queue {
             self.dispatcher.named_queue(&filter.filter)?;
         }
@@ -82,23 +83,18 @@ impl Broker {
         if group.is_none() && wants_retained {
             let ids = id.map(|id| [id].into());
             self.operate.sys.request_values(&self.dispatcher, key, &filter.filter, ids.clone());
-            if !self.dispatcher.retained.is_empty() {
-                let filter = (*filter.filter).into();
-                let qos = asked.options.qos;
-                self.dispatcher.sessions[key].plan_retained(RetainedJob { filter, after: None, qos, ids });
+            if !self.view().retained.is_empty() {
+                self.dispatcher.plan_retained(key, &filter.filter, asked.options.qos, ids);
             }
         }
-        let new = self.dispatcher.sessions[key].subscriptions().get(&*asked.filter).copied();
-        let mut stored = to_queue && !self.dispatcher.journal.is_durable(self.dispatcher.groups.named_at());
-        if let Some(number) = self.dispatcher.sessions[key].number()
+        let new = self.view().sessions[key].subscriptions().get(&*asked.filter).copied();
+        let mut stored = to_queue && !self.dispatcher.journal.is_durable(self.view().groups.named_at());
+        if let Some(number) = self.view().sessions[key].number()
             && old != new
         {
             let row = encode_subscription(&asked.options, id);
-            self.dispatcher.journal.put(
-                RowSpace::Subscription,
-                numbered_key(number, asked.filter.as_bytes()),
-                row,
-            );
+            let row_key = numbered_key(number, asked.filter.as_bytes());
+            self.dispatcher.journal.put(RowSpace::Subscription, row_key, row);
             stored = true;
         }
         Ok(GrantedSubscription { stored, group })
@@ -113,11 +109,11 @@ impl Broker {
         options: SubscribeOptions,
         id: Option<u32>,
     ) -> Option<GroupKey> {
-        let is_new = !self.dispatcher.sessions[key].subscriptions().contains_key(text);
+        let is_new = !self.view().sessions[key].subscriptions().contains_key(text);
         let group = self.dispatcher.add_subscription(key, text, filter, options, id);
         if is_new {
             self.operate.sys.add_subscription(text);
-            self.bridges.demand.add_subscription(&self.dispatcher.sessions[key], text);
+            self.bridges.demand.add_subscription(&self.dispatcher.view().sessions[key], text);
         }
         group
     }
@@ -126,8 +122,8 @@ impl Broker {
     pub(crate) fn unsubscribe_one(&mut self, key: SessionKey, text: &str, now: Now) -> bool {
         let existed = self.dispatcher.remove_subscription(key, text, now);
         if existed {
-            verbose::unsubscribed(&self.dispatcher.sessions[key], text);
-            self.bridges.demand.remove_subscription(&self.dispatcher.sessions[key], text);
+            verbose::unsubscribed(&self.view().sessions[key], text);
+            self.bridges.demand.remove_subscription(&self.dispatcher.view().sessions[key], text);
             self.operate.sys.remove_subscription(text);
         }
         existed
@@ -140,7 +136,7 @@ impl Broker {
             .map(|text| {
                 self.dispatcher.parse_filter(key, text)?;
                 let existed = self.unsubscribe_one(key, text, now);
-                stored |= existed && self.dispatcher.sessions[key].is_durable();
+                stored |= existed && self.view().sessions[key].is_durable();
                 Some(existed)
             })
             .collect();

@@ -83,7 +83,7 @@ impl Broker {
     /// The queues whose own limits leave no room for the message.
     pub fn queues_without_room(&mut self, message: &Message) -> Vec<QueueKey> {
         let mut queues = self.dispatcher.queues_of_topic(message.topic());
-        queues.retain(|key| self.dispatcher.queues[*key].verdict(message.size()) == OverflowOutcome::Reject);
+        queues.retain(|key| self.view().queues[*key].verdict(message.size()) == OverflowOutcome::Reject);
         queues
     }
 
@@ -114,7 +114,7 @@ impl Broker {
 
     /// Whether deliveries are in flight to the client.
     pub fn owes_acknowledgements(&self, conn: ConnId) -> bool {
-        let sessions = &self.dispatcher.sessions;
+        let sessions = self.view().sessions;
         sessions.of_conn(conn).is_some_and(|key| sessions[key].in_flight().count() > 0)
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tidegate_access::Identity;
+use tidegate_model::bridge::BRIDGE_PREFIX;
 use tidegate_model::status::UndeliveredCause;
 use tidegate_model::storage::RowSpace;
 use tidegate_model::{
@@ -64,6 +65,42 @@ impl Dispatcher {
         if self.access.log_in(session, identity) {
             self.access.refresh(session, has_backlog, &self.groups, &self.limits);
         }
+    }
+
+    /// Stores that the session is connected. Returns whether CONNACK has to wait until that is durable: a crash could lose
+    /// a session that `is_at_risk` because it is new or near its end, or a new expiry interval. Queued messages would be
+    /// resent without the DUP flag.
+    ///
+    /// Any other session would only expire as if this login had not happened. Its row is ahead of all that
+    /// the connection stores, so an acknowledged message makes it durable too.
+    pub(crate) fn store_connected(
+        &mut self,
+        key: SessionKey,
+        expiry: SessionExpiry,
+        is_at_risk: bool,
+    ) -> bool {
+        let session = &mut self.sessions[key];
+        let has_changed = session.grant_expiry(expiry);
+        session.store(&mut self.journal);
+        let has_messages = self.queues[session.queue()].messages() > 0;
+        session.is_durable() && (is_at_risk || has_changed || has_messages)
+    }
+
+    /// Sets how many deliveries the session may have in flight, and sends those that now fit.
+    pub(crate) fn resize_window(&mut self, key: SessionKey, messages: u16, now: Now) {
+        self.sessions[key].resize_window(messages);
+        self.pump_session(key, now);
+    }
+
+    /// Applies the expiry of a DISCONNECT, which is stored when the connection ends.
+    pub(crate) fn revise_expiry(&mut self, key: SessionKey, expiry: SessionExpiry) {
+        self.sessions[key].revise_expiry(expiry);
+    }
+
+    /// Takes the connection off the session. A bridge can no longer report on its unqueued QoS 0 messages.
+    pub(crate) fn disconnect_session(&mut self, key: SessionKey, now: Now) {
+        self.sessions.disconnect(key, now.wall);
+        self.queues[self.sessions[key].queue()].drop_unreported();
     }
 
     /// Returns the deliveries in flight to their queues. The result lists the groups that may now have messages
@@ -150,6 +187,17 @@ impl Dispatcher {
         let due = self.calendar.due(session.disconnected(), session.disconnected().plus_secs(seconds));
         let at = now.mono.plus_millis(due.millis_since(now.wall));
         self.timers.set_session_end(key, session, Some(at));
+    }
+
+    /// Begins the end of a session with its timer, its exclusions and its main row. That row goes first, since the
+    /// other rows may not fit into the same log record.
+    pub(crate) fn retire_session(&mut self, key: SessionKey) {
+        let session = &mut self.sessions[key];
+        self.timers.set_session_end(key, session, None);
+        if session.client_id().starts_with(BRIDGE_PREFIX) {
+            self.router.set_exclusions(key, &[]);
+        }
+        session.delete(&mut self.journal);
     }
 
     /// Removes a session that has no connection and no subscriptions, with its queues and its remaining rows.

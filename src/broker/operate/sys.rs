@@ -143,7 +143,7 @@ fn send_requested_value(dispatcher: &mut Dispatcher, ask: &SysRequest, message: 
     let is_subscribed =
         session.conn() == Some(ask.conn) && session.subscriptions().contains_key(&*ask.filter);
     let is_wanted = topic::matches(&ask.filter, message.topic())
-        && !dispatcher.router.excludes(ask.session, message.topic());
+        && !dispatcher.view().router.excludes(ask.session, message.topic());
     if is_subscribed && is_wanted && session.may_receive(message) {
         let options =
             DeliveryOptions { qos: Qos::AtMostOnce, retain: true, subscription_ids: ask.ids.clone() };

@@ -58,7 +58,7 @@ impl<'a> Import<'a> {
     /// Retains a message without delivering it.
     pub(crate) fn retain(&mut self, message: &Message) -> Result<(), RejectionReason> {
         let dispatcher = &mut self.broker.dispatcher;
-        let (_, rule_index) = dispatcher.router.route_and_rule(message.topic());
+        let (_, rule_index) = dispatcher.route(message.topic());
         let result = dispatcher.retain(message, rule_index, MessageOrigin::Import, self.now);
         result.map(drop).map_err(|_| dispatcher.view().why_not_retained(message))
     }

@@ -70,7 +70,7 @@ impl QueueOwners {
         let filter = stored_filter(RowSpace::Group, name)?;
         let key = dispatcher.groups.next_key();
         let queue = self.queue(dispatcher, id, QueueOwner::Group(key), name)?;
-        dispatcher.groups.insert(Group::new(name, &filter.filter, queue), &mut dispatcher.router);
+        dispatcher.restore_group(Group::new(name, &filter.filter, queue));
         Ok(())
     }
 
@@ -87,7 +87,7 @@ impl QueueOwners {
         let key = dispatcher.groups.next_key();
         let queue = self.queue(dispatcher, id, QueueOwner::Group(key), topic)?;
         let group = dispatcher.named_group(topic, queue, mark);
-        dispatcher.groups.insert(group, &mut dispatcher.router);
+        dispatcher.restore_group(group);
         Ok(())
     }
 

@@ -48,8 +48,7 @@ pub(super) fn repair(dispatcher: &mut Dispatcher, recovered: &mut RecoveredState
 }
 
 fn ownerless_queue(dispatcher: &mut Dispatcher, messages: Vec<Message>) -> RecoveredQueue {
-    let queue = dispatcher.queues.new_id();
-    dispatcher.journal.create_queue(queue);
+    let queue = dispatcher.create_staging_queue();
     let mut made = RecoveredQueue { queue, head: 1, tail: 1, messages: 0, bytes: 0 };
     for message in messages {
         let target = EnqueueTarget { queue, seq: made.tail, options: DeliveryOptions::default() };

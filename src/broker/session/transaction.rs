@@ -15,35 +15,16 @@ use crate::queue::group::table::Groups;
 use crate::queue::group::unused::QueuePins;
 
 /// A session's open transactions.
-pub(crate) type Transactions = BTreeMap<TransactionId, Transaction>;
+pub(crate) type OpenTransactions = BTreeMap<TransactionId, Transaction>;
 
 impl Session {
     /// The open transactions. `None` if the connection has never begun one.
-    pub(crate) fn transactions(&self) -> Option<&Transactions> {
+    pub(crate) fn transactions(&self) -> Option<&OpenTransactions> {
         self.transactions.as_deref()
     }
 
     pub(crate) fn transactions_mut(&mut self) -> impl Iterator<Item = &mut Transaction> {
         self.transactions.iter_mut().flat_map(|open| open.values_mut())
-    }
-
-    #[inline]
-    pub(crate) fn transaction_mut(&mut self, id: TransactionId) -> Option<&mut Transaction> {
-        self.transactions.as_mut()?.get_mut(&id)
-    }
-
-    pub(crate) fn open_transaction(&mut self, id: TransactionId, transaction: Transaction) {
-        self.transactions.get_or_insert_default().insert(id, transaction);
-    }
-
-    /// Removes a transaction, for the caller to commit, prepare or abort.
-    pub(crate) fn close_transaction(&mut self, id: TransactionId) -> Option<Transaction> {
-        self.transactions.as_mut()?.remove(&id)
-    }
-
-    /// Removes all transactions, for the caller to abort.
-    pub(crate) fn close_transactions(&mut self) -> Option<Transactions> {
-        self.transactions.take().map(|open| *open)
     }
 }
 

@@ -328,7 +328,7 @@ proptest! {
         let counted =
             format!("{count} retained values, 3 sessions, 3 subscriptions, {count} messages for clients");
         prop_assert!(progress.is_finished && progress.to_string().starts_with(&counted), "{progress}");
-        prop_assert_eq!(rig.broker.dispatcher.retained.usage().messages, count);
+        prop_assert_eq!(rig.broker.dispatcher.view().retained.usage().messages, count);
         for (at, client) in CLIENTS.into_iter().enumerate() {
             let expected =
                 messages.iter().filter(|(client, _)| *client == at).map(|(_, payload)| payload.clone());

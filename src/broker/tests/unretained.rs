@@ -255,7 +255,7 @@ fn the_mark_of_an_older_store_covers_only_the_messages_from_before_the_upgrade()
     let after = rig.message("t/a", "queued", Qos::AtLeastOnce, true);
     rig.kill_and_restart(1);
 
-    let values = &rig.broker.dispatcher.retained;
+    let values = &rig.broker.dispatcher.view().retained;
     assert!(values.may_lack(&before));
     assert!(!values.may_lack(&after));
 }
@@ -295,7 +295,7 @@ fn with_unloaded_value() -> (Rig, &'static str) {
     rig.kill_and_restart(1);
     assert_eq!(rig.broker.stats().retained_unloaded, 1);
 
-    let is_unloaded = |topic: &&str| rig.broker.dispatcher.retained.get(topic).is_none();
+    let is_unloaded = |topic: &&str| rig.broker.dispatcher.view().retained.get(topic).is_none();
     let topic = ["t/a", "t/b"].into_iter().find(is_unloaded).unwrap();
     (rig, topic)
 }

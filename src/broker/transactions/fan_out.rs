@@ -18,7 +18,7 @@ const RECORD_TIMES: u64 = 4;
 
 /// The cost of a message's copies, in bytes. The memory of the first one counts as the message's own.
 pub(super) fn bytes(dispatcher: &mut Dispatcher, message: &Message) -> u64 {
-    let (routes, _) = dispatcher.router.route_and_rule(message.topic());
+    let (routes, _) = dispatcher.route(message.topic());
     let ids = routes.iter().filter_map(|route| route.grant.subscription_ids.as_deref());
     let in_record = TARGET_BYTES + ids.map(|ids| size_of_val(ids) as u64).sum::<u64>();
     let further: u64 = routes.iter().skip(1).map(|route| copy_bytes(dispatcher, route)).sum();
@@ -28,7 +28,8 @@ pub(super) fn bytes(dispatcher: &mut Dispatcher, message: &Message) -> u64 {
 /// The memory of one more copy. A connected client costs more, since its delivery waits in memory for the
 /// commit.
 fn copy_bytes(dispatcher: &Dispatcher, route: &Route) -> u64 {
-    let is_offline = matches!(route.sink, Sink::Session(key) if dispatcher.sessions[key].conn().is_none());
+    let is_offline =
+        matches!(route.sink, Sink::Session(key) if dispatcher.view().sessions[key].conn().is_none());
     COPY_BYTES as u64 + if is_offline { 0 } else { PENDING_ACK_BYTES.into() }
 }
 

@@ -44,7 +44,7 @@ pub(super) struct TransactionOwners {
 
 impl TransactionOwners {
     pub(super) fn add(&mut self, dispatcher: &mut Dispatcher, number: u32, key: SessionKey) {
-        let Some(user) = dispatcher.sessions[key].user().cloned() else { return };
+        let Some(user) = dispatcher.view().sessions[key].user().cloned() else { return };
         dispatcher.journal.put(RowSpace::Broker, transaction_key(number), user_row(&user));
         self.users.insert(number, user);
     }

@@ -120,9 +120,9 @@ fn settled(
     for action in &transaction.actions {
         if let PendingAction::Settle { of, delivery, queue, seq, how } = *action
             && how != (Settlement::Reject { requeue: true })
-            && dispatcher.queues.current(queue).is_some_and(Queue::limits_transactions)
+            && dispatcher.view().queues.current(queue).is_some_and(Queue::limits_transactions)
             && let Some(session_key) = session_of_delivery(dispatcher, key, of)
-            && let Some(slot) = dispatcher.sessions[session_key].in_flight().get(delivery)
+            && let Some(slot) = dispatcher.view().sessions[session_key].in_flight().get(delivery)
             && (slot.queue, slot.seq) == (queue, seq)
             && counted.insert((queue, seq))
         {
@@ -146,9 +146,9 @@ fn check_room(
     if let Some(staged) = &transaction.staged {
         // Check one sample for each staged topic too, for new subscribers and for the disks of queues without limits.
         check_each(dispatcher, staged.topics.iter(), origin, pins)?;
-        staged.pin_queues(&dispatcher.groups, pins);
+        staged.pin_queues(dispatcher.view().groups, pins);
         demand.add_all(&staged.demand);
-        if !dispatcher.retained.has_room_for(&staged.retained) {
+        if !dispatcher.view().retained.has_room_for(&staged.retained) {
             return Err(PublishRejection::Retained(NotRetained::Limit));
         }
     } else {
@@ -187,7 +187,7 @@ pub(super) fn check_each<'a>(
     let mut full = BTreeMap::new();
     for message in messages {
         match dispatcher.check_room(message, origin, &mut demand) {
-            Ok(()) => dispatcher.groups.pin(message.topic(), pins),
+            Ok(()) => dispatcher.view().groups.pin(message.topic(), pins),
             Err(PublishRejection::Queues(queues)) => {
                 full.extend(queues.into_iter().map(|queue| (queue.key, queue)))
             }

@@ -13,7 +13,7 @@ use crate::origin::SkippingQueues;
 const ROW: &[u8] = b"skipping/";
 
 pub(super) fn put(dispatcher: &mut Dispatcher, transaction: QueueId, skipping: &SkippingQueues) {
-    let ids = skipping.keys().filter_map(|queue| dispatcher.queues.current(*queue)?.id());
+    let ids = skipping.keys().filter_map(|queue| dispatcher.view().queues.current(*queue)?.id());
     let value = ids.flat_map(|id| id.0.to_be_bytes()).collect();
     dispatcher.journal.put(RowSpace::Broker, key(transaction), value);
 }

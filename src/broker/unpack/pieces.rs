@@ -286,8 +286,7 @@ impl IncompleteMessages {
             let why = "incomplete large messages have reached their storage limit";
             self.discard(dispatcher, idle.first().ok_or(UnpackError::NoRoom(why))?);
         }
-        let queue = dispatcher.queues.new_id();
-        dispatcher.journal.create_queue(queue);
+        let queue = dispatcher.create_staging_queue();
         dispatcher.journal.put(RowSpace::Broker, row_key(queue), key.encode());
         let cache = self.new_cache(&dispatcher.limits, key, now);
         self.incomplete.insert(key.clone(), Incomplete { queue, count: 0, len: 0, touched: now, cache });

@@ -142,7 +142,7 @@ fn send(dispatcher: &mut Dispatcher, arrival: &ReceivedPack<'_>, receipt: &Recei
         dispatcher.send_ack(bridge, dispatcher.journal.all(), ClientEvent::PackReceipt(message));
         return;
     }
-    let routes = dispatcher.router.route(message.topic());
+    let (routes, _) = dispatcher.route(message.topic());
     let is_client = |route: &&Route| match route.sink {
         Sink::Session(key) => dispatcher.sessions[key].kind().is_client(),
         Sink::Group(_) => false,

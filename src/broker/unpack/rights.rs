@@ -99,7 +99,7 @@ impl Unpacker {
 
 /// Whether a bridge of this broker subscribes to the topic.
 pub(super) fn is_forwarded(dispatcher: &mut Dispatcher, topic: &str) -> bool {
-    let routes = dispatcher.router.route(topic);
+    let (routes, _) = dispatcher.route(topic);
     routes
         .iter()
         .any(|route| matches!(route.sink, Sink::Session(key) if dispatcher.sessions[key].kind().is_bridge()))

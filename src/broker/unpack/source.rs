@@ -49,8 +49,8 @@ pub(super) fn is_expired(head: &PackHead, message: &Message) -> bool {
 /// replaced a retained value. A central broker may have one that this broker lacks.
 pub(super) fn instead_of_expired(dispatcher: &mut Dispatcher, message: &Message) -> Option<Message> {
     let topic = message.topic();
-    let replaces_value =
-        message.retain() && (dispatcher.retained.get(topic).is_some() || is_forwarded(dispatcher, topic));
+    let replaces_value = message.retain()
+        && (dispatcher.view().retained.get(topic).is_some() || is_forwarded(dispatcher, topic));
     if !replaces_value {
         return None;
     }

@@ -7,7 +7,7 @@ use super::{caught, finding, hold};
 const BROKER: &str = "src/broker/";
 const CORE: &str = "dispatch/";
 /// The most fields of the `Dispatcher` that are open to its crate.
-const OPEN_FIELDS_MAX: usize = 12;
+const OPEN_FIELDS_MAX: usize = 10;
 
 /// What gets only a port, the view or its arguments.
 const OUTSIDE: [&str; 12] = [
@@ -24,6 +24,10 @@ const OUTSIDE: [&str; 12] = [
     "retained/",
     "wills/",
 ];
+/// What borrows the core, but reaches its tables only through its steps and the view.
+const BORROWERS: [&str; 3] = ["bridges/", "clients/", "transactions/"];
+/// The tables of the core that are open to its crate.
+const TABLES: [&str; 4] = ["effects", "groups", "queues", "sessions"];
 /// The types that own or borrow the core.
 const ABOVE: [&str; 7] =
     ["Broker", "BridgeServices", "ExpectedDevices", "OperatorState", "Transactions", "Unpacker", "Wills"];
@@ -46,6 +50,22 @@ fn walls_stand(file: &File) -> Vec<String> {
     found.map(|token| finding(file, token.line, &format!("`{}` {remedy}", token.text))).collect()
 }
 
+fn tables_are_left_to_the_core(file: &File) -> Vec<String> {
+    let path = file.path.strip_prefix(BROKER).unwrap_or_default();
+    if !path.ends_with(".rs") || !BORROWERS.iter().any(|start| path.starts_with(start)) {
+        return vec![];
+    }
+
+    let tokens = tokens(&file.text);
+    let uses = tokens.windows(3).filter(|three| match [three[0].text, three[1].text, three[2].text] {
+        ["dispatcher", ".", field] => TABLES.contains(&field),
+        [_, "Dispatcher", "{"] => true,
+        _ => false,
+    });
+    uses.map(|three| finding(file, three[0].line, "a table of the core: call a step, or read the view"))
+        .collect()
+}
+
 fn few_fields_are_open(file: &File) -> Vec<String> {
     let lines = file.lines().skip_while(|(_, line)| !line.ends_with(" struct Dispatcher {")).skip(1);
     let fields = lines.take_while(|(_, line)| *line != "}");
@@ -66,8 +86,18 @@ fn the_core_of_the_broker_and_its_parts_do_not_name_each_other() {
 }
 
 #[test]
+fn clients_transactions_and_bridges_leave_the_tables_to_the_core() {
+    let check = tables_are_left_to_the_core;
+    hold(check);
+    caught(check, 1, "src/broker/clients/connect.rs", "self.dispatcher\n.sessions[key].abandon();");
+    caught(check, 1, "src/broker/bridges/mod.rs", "let Dispatcher { queues, .. } = dispatcher;");
+    caught(check, 0, "src/broker/transactions/mod.rs", "dispatcher.view().sessions[key].conn()");
+    caught(check, 0, "src/broker/recovery/mod.rs", "dispatcher.queues.new_id()");
+}
+
+#[test]
 fn each_walled_part_of_the_broker_exists() {
-    for start in OUTSIDE {
+    for start in OUTSIDE.iter().chain(&BORROWERS) {
         let start = format!("{BROKER}{start}");
         assert!(repository().iter().any(|file| file.path.starts_with(&start)), "{start} has moved");
     }

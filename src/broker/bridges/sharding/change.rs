@@ -23,7 +23,6 @@ use super::{ShardedBridge, messages_to_send};
 use crate::dispatch::Dispatcher;
 use crate::queue::Queue;
 use crate::session::queues::SessionQueues;
-use crate::session::table::Sessions;
 
 /// After messages have flowed for this many milliseconds, the list changes even if the queues are still long.
 const FLOW_MILLIS_MAX: u64 = 3_600_000;
@@ -77,13 +76,12 @@ impl ShardedBridge {
         let has_new_rules = self.change_rules(dispatcher.session_queues());
         let has_new_list = self.change_list(dispatcher.session_queues(), now);
         if has_new_list {
-            dispatcher.retained.on_new_shards(&self.wanted.bridge, now.mono);
-            let placement = self.placement(&dispatcher.sessions);
-            dispatcher.placements_mut().replace(self.index, placement);
+            let placement = self.placement(dispatcher.view().sessions);
+            dispatcher.replace_shards(&self.wanted.bridge, self.index, placement, now);
         }
         if has_new_rules || has_new_list {
             self.state.save(&self.wanted.bridge, &mut dispatcher.journal);
-            self.apply_barriers(&mut dispatcher.sessions);
+            self.apply_barriers(dispatcher);
             self.release(dispatcher, now);
             // Pump all sessions of the bridge, since a named queue may belong to another central broker now.
             for key in &self.members {
@@ -94,13 +92,13 @@ impl ShardedBridge {
     }
 
     /// Gives each session of the bridge its oldest barrier, if any.
-    pub(super) fn apply_barriers(&self, sessions: &mut Sessions) {
+    pub(super) fn apply_barriers(&self, dispatcher: &mut Dispatcher) {
         for key in &self.members {
-            let session = &mut sessions[*key];
+            let session = &dispatcher.view().sessions[*key];
             let first = self.state.barriers.iter().find_map(|barriers| barriers.get(&**session.client_id()));
             match first {
-                Some(barrier) => session.stop_at_barrier(barrier.queue, barrier.memory),
-                None => session.lift_barrier(),
+                Some(barrier) => dispatcher.set_barrier(*key, barrier.queue, barrier.memory),
+                None => dispatcher.set_barrier(*key, Seq::MAX, Seq::MAX),
             }
         }
     }
@@ -109,7 +107,7 @@ impl ShardedBridge {
     fn release(&mut self, dispatcher: &mut Dispatcher, now: Now) {
         while self.remove_passed(dispatcher.session_queues()) {
             self.state.save(&self.wanted.bridge, &mut dispatcher.journal);
-            self.apply_barriers(&mut dispatcher.sessions);
+            self.apply_barriers(dispatcher);
             for key in &self.members {
                 dispatcher.pump_session(*key, now);
             }

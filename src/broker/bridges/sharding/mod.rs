@@ -143,15 +143,16 @@ impl ShardedBridges {
             let offline = OfflineLinks::default();
             self.running.push(ShardedBridge { index, wanted, state, members: Vec::new(), flow, offline });
         }
-        let placements = self.running.iter().map(|bridge| bridge.placement(&dispatcher.sessions)).collect();
+        let placements =
+            self.running.iter().map(|bridge| bridge.placement(dispatcher.view().sessions)).collect();
         dispatcher.placements_mut().replace_all(placements);
         for at in 0..self.running.len() {
-            self.running[at].enter_members(&mut dispatcher.sessions);
+            self.running[at].enter_members(dispatcher);
             self.check(dispatcher, at, now);
         }
         // Delete the stored state of each bridge that has no queues any more.
         self.stored.retain(|bridge, _| {
-            let has_queues = sessions_of_bridge(&dispatcher.sessions, bridge).next().is_some();
+            let has_queues = sessions_of_bridge(dispatcher.view().sessions, bridge).next().is_some();
             if !has_queues {
                 ShardingState::delete(bridge, &mut dispatcher.journal);
             }
@@ -161,20 +162,20 @@ impl ShardedBridges {
 
     #[inline(never)]
     fn on_progress(&mut self, dispatcher: &mut Dispatcher, key: SessionKey, now: Now) {
-        let Some(at) = dispatcher.sessions[key].share().and_then(|share| share.upstreams) else {
+        let Some(at) = dispatcher.view().sessions[key].share().and_then(|share| share.upstreams) else {
             return;
         };
         let bridge = &mut self.running[at];
         if bridge.has_pending_change() {
             bridge.flow.on_settled(now.mono);
-            bridge.offline.on_progress(key, &dispatcher.sessions);
+            bridge.offline.on_progress(key, dispatcher.view().sessions);
             self.advance(dispatcher, at, now);
         }
     }
 
     fn check(&mut self, dispatcher: &mut Dispatcher, at: usize, now: Now) {
         let bridge = &mut self.running[at];
-        bridge.offline = bridge.find_offline(dispatcher.session_queues(), &dispatcher.retained, now);
+        bridge.offline = bridge.find_offline(dispatcher.session_queues(), dispatcher.view().retained, now);
         self.advance(dispatcher, at, now);
     }
 
@@ -199,7 +200,8 @@ impl ShardedBridge {
     }
 
     /// Tells the sessions of the bridge that they share its topics.
-    fn enter_members(&mut self, sessions: &mut Sessions) {
+    fn enter_members(&mut self, dispatcher: &mut Dispatcher) {
+        let sessions = dispatcher.view().sessions;
         let main_session_of = |key: SessionKey| {
             let (link, _) = Priority::split(sessions[key].client_id())?;
             sessions.of_client(link).filter(|main| sessions[*main].kind().is_bridge())
@@ -210,10 +212,10 @@ impl ShardedBridge {
         let main_sessions: BTreeMap<_, _> =
             own.filter_map(|(_, key)| Some((key, main_session_of(key)?))).collect();
         for (key, main_session) in &main_sessions {
-            sessions[*key].join_sharded_bridge(self.index, *main_session);
+            dispatcher.join_sharded_bridge(*key, self.index, *main_session);
         }
         self.members = main_sessions.into_keys().collect();
-        self.apply_barriers(sessions);
+        self.apply_barriers(dispatcher);
     }
 }
 

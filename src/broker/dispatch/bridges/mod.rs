@@ -4,13 +4,14 @@ pub(crate) mod alarms;
 pub(crate) mod ids;
 pub(crate) mod keep_qos0;
 pub(crate) mod ledgers;
+mod sessions;
 
 use smallvec::SmallVec;
 use tidegate_model::api::OutflowReport;
 use tidegate_model::bridge::is_fleet_response;
 use tidegate_model::bridge::ledger::Inflow;
 use tidegate_model::{
-    ClientEvent, DeliveryId, DeliveryOptions, DropCause, Message, Now, Outflow, SessionKey, topic,
+    ClientEvent, DeliveryId, DeliveryOptions, DropCause, GroupKey, Message, Now, Outflow, SessionKey, topic,
 };
 
 use super::Dispatcher;
@@ -138,6 +139,35 @@ impl Dispatcher {
             }
         }
         true
+    }
+
+    /// Counts an unqueued QoS 0 message that did not reach its bridge.
+    pub(crate) fn drop_unqueued(&mut self, key: SessionKey, cause: DropCause, message: &Message) {
+        self.queues[self.sessions[key].queue()].unqueued_left_with(Outflow::Dropped(cause), 1, message);
+    }
+
+    /// Records the topic of a rejected message in the bridge's ledger.
+    pub(crate) fn record_dropped_topic(&mut self, key: SessionKey, outflow: Outflow, message: &Message) {
+        self.queues[self.sessions[key].queue()].record_dropped_topic(outflow, message);
+    }
+
+    /// Takes a delivery out of a bridge's window, and keeps it in its queue. Returns whether that is the bridge's own.
+    pub(crate) fn postpone(&mut self, key: SessionKey, id: DeliveryId, now: Now) -> bool {
+        if let Some(job) = self.view().job_in_flight(key, id) {
+            self.postpone_job(key, &job, now);
+            return false;
+        }
+
+        let is_postponed = self.sessions[key].postpone(id, &mut self.queues);
+        if is_postponed {
+            self.pump_session(key, now);
+        }
+        is_postponed
+    }
+
+    /// Offers the postponed jobs of a named queue to its bridges again.
+    pub(crate) fn resume_postponed(&mut self, group: GroupKey) {
+        self.groups[group].resume_postponed();
     }
 
     /// Enters into a bridge's ledger what became of messages that the central broker did not acknowledge, and

@@ -4,6 +4,8 @@ pub(crate) mod access;
 mod rights;
 mod selectors;
 
+use std::rc::Rc;
+
 use tidegate_model::api::{SubscribeFilter, SubscribeOutcome};
 use tidegate_model::memory::heap_bytes;
 use tidegate_model::storage::RowSpace;
@@ -11,10 +13,10 @@ use tidegate_model::topic::{self, Filter};
 use tidegate_model::{GroupKey, Now, SessionKey, SubscribeOptions};
 
 use super::Dispatcher;
-use crate::queue::group::Member;
 use crate::queue::group::table::group_bytes;
 use crate::queue::group::unused::QueuePins;
-use crate::router::Sink;
+use crate::queue::group::{Group, Member};
+use crate::router::{Route, RuleIndex, Sink};
 use crate::session::Subscription;
 use crate::session::rows::numbered_key;
 use crate::topics::without_topic_limits;
@@ -109,6 +111,16 @@ impl Dispatcher {
         self.pools.subscriptions.has_room_above(bytes + self.router.growth(filter), RESERVE_DIVISOR)
     }
 
+    /// The sinks that want messages on `topic`, and the rule that decides about it. The router may cache both.
+    pub(crate) fn route(&mut self, topic: &str) -> (Rc<[Route]>, RuleIndex) {
+        self.router.route_and_rule(topic)
+    }
+
+    /// Enters a stored named queue or shared subscription into the groups and the router.
+    pub(crate) fn restore_group(&mut self, group: Group) {
+        self.groups.insert(group, &mut self.router);
+    }
+
     /// Enters a subscription into the session and the router. Returns its group, if it has one.
     pub(crate) fn add_subscription(
         &mut self,
@@ -143,6 +155,11 @@ impl Dispatcher {
             self.subscription_bytes.add(first + subscription_bytes(text));
         }
         group
+    }
+
+    /// Makes the session's next SUBACK wait until all that is written so far is durable.
+    pub(crate) fn delay_subscribe_ack(&mut self, key: SessionKey) {
+        self.sessions[key].delay_subscribe_ack(self.journal.commit_point());
     }
 
     /// Removes a subscription and its row. `false`: the session has none with this filter.

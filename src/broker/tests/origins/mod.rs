@@ -157,7 +157,7 @@ impl Scene {
     }
 
     fn retained(&self, topic: &str) -> Option<usize> {
-        self.rig.broker.dispatcher.retained.get(topic).map(|message| message.payload().len())
+        self.rig.broker.dispatcher.view().retained.get(topic).map(|message| message.payload().len())
     }
 }
 

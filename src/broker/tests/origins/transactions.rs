@@ -145,7 +145,7 @@ fn two_large_commits_that_fit_together_retain_all_their_messages() {
     let (mut scene, (conn, commit)) = applying(1200, 600);
     assert_eq!(scene.rig.transact(conn, commit), TransactOutcome::Done);
     assert_eq!((scene.retained("a/599"), scene.retained("b/599")), (Some(1), Some(1)));
-    assert!(!scene.rig.broker.dispatcher.retained.has_reserved_room());
+    assert!(!scene.rig.broker.dispatcher.view().retained.has_reserved_room());
 }
 
 #[test]
