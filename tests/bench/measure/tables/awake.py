@@ -45,7 +45,7 @@ def measure(bench: Bench) -> Table:
     rows = [[*waking.cells(), *(figure(column[waking]) for column in columns.values())] for waking in WAKINGS]
     table = markdown(["readings", "session", *columns], rows)
     headline = {title: f"{figure(column[IN_README])} ms" for title, column in columns.items()}
-    return Table(f"{table}\n\nThe program is {bench.plain.build()}.", [("a battery device is awake for", headline)])
+    return Table(table, [("a battery device is awake for", headline)])
 
 
 def _millis(gateway: Gateway, rounds: int) -> dict[Waking, float]:

@@ -95,7 +95,7 @@ def measure(bench: Bench) -> Table:
     headlines = [
         # Leave this row for the long outage to fill: this count ends before a checkpoint, and before Mosquitto saves.
         (HEADLINE, dict.fromkeys(outage, "")),
-        ("acknowledged after", {title: _wait(wear) for title, wear in outage.items()}),
+        ("a connected device gets its PUBACK after", {title: _wait(wear) for title, wear in outage.items()}),
     ]
     return Table(markdown(head, rows), headlines)
 

@@ -16,6 +16,7 @@ ROWS = {
     "b": "QoS 1, 4 publishers with 50 in flight each",
     "bp": "the same to a persistent session",
     "dp": "QoS 2 to a persistent session, 20 in flight",
+    "m4kw100": "QoS 1, 4 KiB, 8 publishers with 100 in flight each",
     "m16k": "QoS 1, 16 KiB, 2 publishers with 20 in flight each",
     "wp1": "1 publisher that waits for each PUBACK, to a persistent session",
     "e1": "the same while that session is offline",

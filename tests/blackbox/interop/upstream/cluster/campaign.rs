@@ -1,5 +1,5 @@
 //! The campaign `clusters`: each failure once on each server, on a new cluster with three gateways. It writes
-//! the table of `docs/measurements.md`.
+//! the table of `README.md` in this folder.
 //!
 //! `TIDEGATE_CLUSTER_SCENES` is `all`, or a list of servers, failures and pairs of them, such as
 //! `rabbitmq,cut-off,nats/full`. `TIDEGATE_CLUSTER_AT_ONCE` is the number of scenes that run side by side.
