@@ -1,6 +1,8 @@
 //! The bounds of `tidegate queue peek`.
 
-use serde_json::Value;
+use std::time::Duration;
+
+use serde_json::{Value, json};
 
 use crate::harness::{Gateway, Login, Message, Version};
 
@@ -45,4 +47,22 @@ fn large_payloads_do_not_shorten_a_peek() {
     for condition in CONDITIONS {
         assert_eq!(peek(&gateway, "50", condition), (50, 50));
     }
+}
+
+#[test]
+fn a_peek_at_nothing_but_expired_commands_shows_an_empty_queue() {
+    let gateway = Gateway::start();
+    let mut valve = Login::persistent(Version::V5, "valve").open(gateway.address()).unwrap();
+    valve.subscribe("open", 1).unwrap();
+    valve.disconnect().unwrap();
+    let mut sender = Login::fresh(Version::V5, "sender").open(gateway.address()).unwrap();
+    // The second batch expires behind the first, in a queue that is too long to be searched at each expiry.
+    for seconds in [1, 2] {
+        sender.publish_all(vec![Message::new("open", "now", 1).with_expiry(seconds); 40], 40).unwrap();
+    }
+    std::thread::sleep(Duration::from_millis(3_100));
+
+    let ended = gateway.run(&["queue", "peek", "valve", "--json"]);
+    let answer: Value = serde_json::from_str(&ended.output).expect(&ended.output);
+    assert_eq!(answer["messages"], json!([[], 0]));
 }
