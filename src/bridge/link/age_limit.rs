@@ -74,10 +74,15 @@ impl AgeLimit {
         self.millis_left(priority, message, now) == Some(0)
     }
 
+    /// Whether an entry of the window has a limit, and has reached it at the time `at`.
+    pub(super) fn is_past(&self, entry: &Entry, at: Wall) -> bool {
+        let is_spared = entry.is_pack() || entry.is_exempt_from_age_max();
+        !is_spared && self.is_reached(entry.priority(), entry.message(), at)
+    }
+
     /// Whether an entry of the window is to be dropped for its age.
     pub(super) fn is_too_old(&self, entry: &Entry, now: Wall) -> bool {
-        let is_spared = entry.is_pack() || entry.is_exempt_from_age_max() || entry.first_sequence() > 0;
-        !is_spared && self.is_reached(entry.priority(), entry.message(), now)
+        entry.first_sequence() == 0 && self.is_past(entry, now)
     }
 
     fn sweep_after(&self, now: Mono) -> Option<Mono> {

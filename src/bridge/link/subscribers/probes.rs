@@ -205,7 +205,7 @@ fn probe_on(
 }
 
 /// The oldest message of each priority and topic, without resent values, which show nothing.
-fn possible_probes(window: &Window) -> BTreeMap<(Priority, &str), &Entry> {
+pub(super) fn possible_probes(window: &Window) -> BTreeMap<(Priority, &str), &Entry> {
     let mut oldest = BTreeMap::new();
     for entry in entries(window).filter(|entry| !entry.is_resent_value()) {
         oldest.entry((entry.priority(), entry.message().topic())).or_insert(entry);
@@ -213,7 +213,7 @@ fn possible_probes(window: &Window) -> BTreeMap<(Priority, &str), &Entry> {
     oldest
 }
 
-fn entries(window: &Window) -> impl Iterator<Item = &Entry> {
+pub(super) fn entries(window: &Window) -> impl Iterator<Item = &Entry> {
     Priority::ALL.into_iter().flat_map(|priority| window.of_priority(priority))
 }
 
