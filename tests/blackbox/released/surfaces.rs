@@ -54,8 +54,7 @@ const DOCUMENTS: [&str; 14] = [
 
 /// How the recorded lines begin that are gone or different on purpose, and why. What can break a script has its
 /// upgrade step in the changelog. The list is emptied when the next release is recorded.
-const INTENDED_BREAKS: &[(&str, &str)] =
-    &[("field links[].subscribe_delay_ms ", "It was always null, because a bridge subscribes at once.")];
+const INTENDED_BREAKS: &[(&str, &str)] = &[];
 
 /// All of it.
 pub struct Surface(BTreeSet<String>);
