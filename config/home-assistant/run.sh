@@ -7,9 +7,18 @@ readonly SERVICE_USER=tidegate-apps
 
 # `supervisor METHOD [OPTION...]`: a request about the service `mqtt`.
 supervisor() {
-    local token
-    token="$(with-contenv printenv SUPERVISOR_TOKEN)" || return
-    curl --silent --show-error --fail --max-time 10 --output /dev/null --header "Authorization: Bearer $token" \
+    local socket token way=()
+    socket="$(with-contenv printenv SUPERVISOR_SOCKET)" || true
+    token="$(with-contenv printenv SUPERVISOR_TOKEN)" || true
+    # The Supervisor knows an app by its socket, and is closing its TCP port. An older one has no socket.
+    if [ -n "$socket" ]; then
+        way=(--unix-socket "$socket")
+    elif [ -n "$token" ]; then
+        way=(--header "Authorization: Bearer $token")
+    else
+        return 1
+    fi
+    curl --silent --show-error --fail --max-time 10 --output /dev/null "${way[@]}" \
         --request "$@" http://supervisor/services/mqtt
 }
 
@@ -45,4 +54,6 @@ fi
 # After a clean stop, a first start on a refused file or a taken port fails. The Supervisor makes no second one, so
 # remove the record of that stop.
 rm -f /data/last-good.stopped
+# By this the gateway knows that its network interface stands for all uplinks of the host.
+export container=home-assistant
 exec tidegate run --config /etc/tidegate/tidegate.toml

@@ -53,3 +53,8 @@ pub fn raise_receive_maximum() -> String {
 /// appliance, where three presses of "power" must not arrive after an outage.
 pub const QOS0_EXCEPTIONS: &str =
     "a bridge carries commands, which would run late, or its far end does not acknowledge QoS 1";
+
+/// The cure for a login that RabbitMQ, from version 4.3.7, rejects because of the bridge's stored session.
+pub const CLEAN_START: &str = "RabbitMQ also rejects a login whose session has a filter that is now \
+    forbidden. In that case, reload once with session_expiry = \"0s\", which deletes waiting commands, and then \
+    restore the key.";

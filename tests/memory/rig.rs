@@ -102,6 +102,7 @@ impl Rig {
                 }
             }
             self.hub.take_unblocked().for_each(drop);
+            self.hub.take_keep_alives().for_each(drop);
             if is_idle {
                 return;
             }

@@ -62,7 +62,7 @@ impl RejectionCause {
             || matches!(self, PlainOnTls | TlsOnPlain | OtherProtocol | ProxyHeader | NoLogin | Tls | TlsLeft)
             || matches!(self, TlsUntrusted | TlsAuthority | TlsExpired | TlsRevoked | TlsNoCertificate)
             || matches!(self, TlsLegacy | TlsSigner | TlsVersion | MqttVersion)
-            || matches!(self, TlsSignerOutside | Viewer | DeletedUser | Stranger)
+            || matches!(self, TlsSignerOutside | Viewer | DeletedUser | LockedOut | Stranger)
             || matches!(self, TlsListener | WebSocketPath | WebSocketProtocol | WebSocketRequest)
     }
 
@@ -124,6 +124,10 @@ causes! {
         "{who} is rejected: user {user} was deleted, so its certificates no longer count."
         Say("Give a new device another name. To admit all certificates of this name again, remove its line, which \
              ends in :!, from the password file or from that of the web UI, and reload.");
+    /// A line of a password file with the user's name is invalid, or gives it a second password.
+    LockedOut "locked_out"
+        "{who} is rejected: user {user} is locked out, because {detail} is invalid or gives it a second password."
+        Run("Correct or remove that line, and then", "tidegate reload");
     /// The token is invalid.
     Token "token"
         "{who} is rejected: its token is not accepted, {detail}."

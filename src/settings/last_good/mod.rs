@@ -201,8 +201,13 @@ impl Settings {
         let nothing = ConfigTexts::default();
         let reading = AccessReadOptions { before: &last_good.access, ..AccessReadOptions::new(&nothing) };
         let (access, invalid_users) = self.read_access_with(reading)?;
-        invalid_users.into_iter().next().map_or(Ok(access), Err)
+        first_lockout(invalid_users).map_or(Ok(access), Err)
     }
+}
+
+/// The first of the `invalid` lines of the password files, with its consequence.
+pub fn first_lockout(invalid: Vec<SettingsError>) -> Option<SettingsError> {
+    Some(invalid.into_iter().next()?.followed_by("the user of an invalid line cannot log in"))
 }
 
 impl ConfigTexts {

@@ -127,6 +127,22 @@ fn the_home_assistant_app_provides_the_mqtt_service_with_a_login_that_stays() {
 }
 
 #[test]
+fn the_home_assistant_app_calls_the_supervisor_over_its_socket_without_a_token() {
+    let folder = tempfile::tempdir().unwrap();
+    let socket = folder.path().join("supervisor.sock");
+    let supervisor = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    let Some(start) = install_app(folder.path(), &format!("127.0.0.1:{}", free_port())) else { return };
+    let script = format!("#!/bin/sh\nSUPERVISOR_SOCKET='{}' exec \"$@\"\n", socket.display());
+    write_script(&folder.path().join("bin/with-contenv"), &script);
+
+    let first_line = move |_| BufReader::new(supervisor.accept().unwrap().0).lines().next().unwrap().unwrap();
+    let requests = std::thread::spawn(move || [(); 2].map(first_line));
+    let _app = start();
+    eventually("the requests", PATIENCE, || requests.is_finished().then_some(()).ok_or_else(String::new));
+    assert_eq!(requests.join().unwrap(), ["DELETE /services/mqtt HTTP/1.1", "POST /services/mqtt HTTP/1.1"]);
+}
+
+#[test]
 fn the_home_assistant_app_keeps_its_data_in_data_with_an_empty_environment() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();

@@ -302,6 +302,10 @@ impl ProtocolClient for MqttClient {
         }
     }
 
+    fn has_kept_session(&self) -> bool {
+        self.login_fallback.has_kept_session(self.address)
+    }
+
     fn rejected_report(&self) -> Option<&str> {
         let topics = self.config.presence.as_ref()?;
         let health = topics.health.as_deref()?;

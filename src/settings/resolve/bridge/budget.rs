@@ -2,8 +2,8 @@
 
 use tidegate_bridge::config::LinkConfig;
 use tidegate_bridge::config::budget::BudgetConfig;
-use tidegate_bridge::io::diagnose::{has_interface, leads_to_other_namespace};
-use tidegate_files::container::is_in_container;
+use tidegate_bridge::io::diagnose::{has_interface, is_container_link};
+use tidegate_files::container::is_in_application_container;
 use tidegate_model::Priority;
 
 use super::tunnel::interface_mistake;
@@ -53,7 +53,7 @@ pub(super) fn add_warnings(link: &LinkConfig, warnings: &mut Vec<String>) {
              lists its interfaces"
         ));
     }
-    for name in link.unmetered.iter().filter(|name| is_in_container() && leads_to_other_namespace(name)) {
+    for name in link.unmetered.iter().filter(|name| is_in_application_container() && is_container_link(name)) {
         warnings.push(format!(
             "bridge \"{bridge}\": budget.unmetered names {name}, but in this container {name} is every uplink of \
              the host, so a SIM counts as free too; use the host's network (network_mode: host), or remove the name"

@@ -72,23 +72,6 @@ fn overlapping_in_filters_deliver_each_of_several_equal_commands_once() {
 }
 
 #[test]
-fn a_filter_that_one_of_higher_qos_covers_brings_each_command_once_under_its_own_prefix() {
-    let central = GatewayOptions::new().config("mqtt.copy_per_subscription_id = true").start();
-    let rules = "in = [{ filter = 'cmnd/door/#', qos = 0, local_prefix = 'hall/' }, { filter = 'cmnd/#' }]";
-    let gateway = site(central.address(), rules);
-    let mut devices = subscriber(&gateway, "devices", "#");
-    let mut operator = Login::fresh(Version::V5, "operator").open(central.address()).unwrap();
-
-    for (remote, local) in [("cmnd/door/POWER", "hall/cmnd/door/POWER"), ("cmnd/lamp", "cmnd/lamp")].repeat(3)
-    {
-        operator.publish(&Message::new(remote, "TOGGLE", 1)).unwrap();
-        let command = devices.message().unwrap();
-        assert_eq!((&*command.topic, command.qos), (local, 1));
-    }
-    assert_eq!(devices.message_within(QUIET).unwrap(), None);
-}
-
-#[test]
 fn with_mqtt_311_only_a_topic_that_the_bridge_has_sent_has_echoes() {
     for retain in [true, false] {
         let appliance = Gateway::start();

@@ -1,12 +1,12 @@
 //! A real gateway that follows its network, and knows the price of its interface.
 
 use std::env;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, needs};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, needs, program};
 
 /// Set for a test that runs again in a network namespace of its own.
 const OWN_NETWORK: &str = "TIDEGATE_TEST_OWN_NETWORK";
@@ -183,7 +183,7 @@ fn a_container_is_warned_that_its_own_interface_is_every_uplink() {
 
     let upstream = Gateway::start();
     let config = bridge(&upstream, "budget = { bytes = \"1GB\", unmetered = [\"eth0\", \"wlan0\"] }");
-    for (container, warnings) in [("oci", 1), ("", 0)] {
+    for (container, warnings) in [("oci", 1), ("home-assistant", 1), ("lxc", 0), ("", 0)] {
         let gateway = GatewayOptions::new().config(&config).variable("container", container).start();
         await_link(&gateway, "a connection", |link| link["state"] == "up");
         let log = gateway.log();
@@ -192,6 +192,10 @@ fn a_container_is_warned_that_its_own_interface_is_every_uplink() {
     }
     drop(host.stdin.take());
     host.wait().unwrap();
+
+    ip("tuntap add tap0 mode tap");
+    let config = bridge(&upstream, "budget = { bytes = \"1GB\", unmetered = [\"tap0\"] }");
+    GatewayOptions::new().config(&config).variable("container", "oci").start().await_line(&["this container tap0"]);
 }
 
 #[test]
@@ -232,4 +236,44 @@ fn a_pulled_cable_is_named_and_its_return_ends_the_pause() {
 
     ip("link set switch up");
     await_errors("attempts over the cable", false);
+}
+
+#[test]
+fn an_open_connection_keeps_its_route_while_the_carrier_is_gone() {
+    if !has_own_network("an_open_connection_keeps_its_route_while_the_carrier_is_gone") {
+        return;
+    }
+    // The central broker is behind a cable, and ends with its input.
+    let folder = tempfile::tempdir().unwrap();
+    let script = "echo; read -r go; ip link set switch up; ip address add 192.0.2.9/24 dev switch; \
+                  \"$0\" run --config tidegate.toml >log 2>&1 & \
+                  read -r go; ip link set switch down; echo; read -r end; kill $!; wait";
+    let config = "data_dir = 'data'\n[[listener]]\nurl = 'mqtt://192.0.2.9'\nallow_anonymous = true\n\
+                  allow_anonymous_remote = 'yes, anyone who reaches this address may connect'";
+    std::fs::write(folder.path().join("tidegate.toml"), config).unwrap();
+    let mut far = Command::new("unshare");
+    far.args(["--net", "sh", "-c", script]);
+    far.arg(program()).current_dir(folder.path());
+    let mut far = far.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut input = far.stdin.take().unwrap();
+    let mut output = far.stdout.take().unwrap();
+    output.read_exact(&mut [0]).unwrap();
+
+    ip(&format!("link add cable type veth peer name switch netns {}", far.id()));
+    for line in ["link set lo up", "link set cable up", "address add 192.0.2.2/24 dev cable"] {
+        ip(line);
+    }
+    writeln!(input).unwrap();
+    let config = "[[bridge]]\nname = 'central'\nurl = 'mqtt://192.0.2.9'\nclient_id = 'site'\nout = [{ filter = '#' }]";
+    let gateway = GatewayOptions::new().config(config).start();
+    await_link(&gateway, "a connection", |link| link["state"] == "up" && link["interface"] == "cable");
+
+    writeln!(input).unwrap();
+    output.read_exact(&mut [0]).unwrap();
+    // The kernel reports a lost carrier within a second.
+    std::thread::sleep(std::time::Duration::from_millis(1500));
+    let link = gateway.status()["links"][0].clone();
+    drop(input);
+    far.wait().unwrap();
+    assert_eq!((&link["state"], &link["interface"]), (&"up".into(), &"cable".into()));
 }

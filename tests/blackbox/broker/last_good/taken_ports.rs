@@ -84,3 +84,21 @@ fn a_start_fails_if_no_listener_gets_its_port() {
     gateway.restart();
     gateway.assert_serves();
 }
+
+#[test]
+fn with_an_in_rule_only_the_first_port_for_mqtt_must_be_bound() {
+    let (mut gateway, [second, _]) = start();
+    let bridge = format!("name = 'up'\nurl = 'mqtt://127.0.0.1:{}'\nclient_id = 'site'", free_port());
+    gateway.use_config(&format!("[[bridge]]\n{bridge}\nin = [{{ filter = 'commands/#' }}]"));
+    gateway.kill();
+    let other_broker = TcpListener::bind(gateway.address()).unwrap();
+    for _ in 0..2 {
+        gateway.spawn();
+        assert_eq!(gateway.await_stop().code(), Some(1));
+    }
+
+    drop(other_broker);
+    let _other_program = TcpListener::bind(second).unwrap();
+    gateway.restart();
+    gateway.assert_serves();
+}

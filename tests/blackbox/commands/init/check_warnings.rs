@@ -150,7 +150,7 @@ fn check_warns_of_in_filters_whose_copies_the_bridge_cannot_tell_apart() {
         ("{ filter = 'a/#', qos = 0 }, { filter = 'a/b', remote_prefix = 'all/' }", false),
         ("{ filter = 'a/b', qos = 0 }, { filter = 'b', remote_prefix = 'a/' }", false),
         ("{ filter = '#', qos = 0 }", false),
-        ("{ filter = 'a/#' }, { filter = 'a/b', qos = 0 }", false),
+        ("{ filter = 'a/#' }, { filter = 'a/b', qos = 0 }", true),
         ("{ filter = 'a/b', qos = 0 }, { filter = 'a/#', retain = false }", true),
         ("{ filter = 'a/#', on_demand = true }, { filter = 'a/b', qos = 0 }", true),
     ] {

@@ -190,3 +190,32 @@ fn rejected_fleet_reports_end_a_connection_only_at_the_url_that_has_accepted_the
         assert_eq!(session.retry_at(), retry_at);
     }
 }
+
+fn has_filter(subscribe: &[u8], filter: &str) -> bool {
+    subscribe.windows(filter.len()).any(|part| part == filter.as_bytes())
+}
+
+/// RabbitMQ sends a retained message only to a filter without a wildcard.
+#[test]
+fn a_filter_is_subscribed_although_one_of_higher_qos_covers_it() {
+    let rule = |filter: &str, qos| Rule { filter: filter.into(), qos, retain: false, ..Rule::default() };
+    let inbound = vec![rule("plant/setpoint", tidegate_model::Qos::AtMostOnce), rule("plant/#", tidegate_model::Qos::AtLeastOnce)];
+    let mut session = MqttClient::new(LinkConfig { inbound, ..config(0) });
+    open(&mut session, 0);
+    receive(&mut session, &[0x20, 5, 0, 0, 2, 0x29, 0], 0);
+
+    let (_, subscribe) = written(&mut session).remove(0);
+    assert!(has_filter(&subscribe, "plant/setpoint") && has_filter(&subscribe, "plant/#"));
+}
+
+/// VerneMQ rejects all filters of a SUBSCRIBE if one is forbidden.
+#[test]
+fn a_rejected_filter_is_asked_for_alone() {
+    let mut session = MqttClient::new(config(2));
+    let (_, both) = resume(&mut session, 0);
+    answer(&mut session, &both.unwrap(), &[0x87, 0x87]);
+
+    session.handle_timeout(Mono(HOUR));
+    let (_, retry) = written(&mut session).into_iter().find(|(kind, _)| *kind == 0x82).unwrap();
+    assert_eq!(["down/0", "down/1"].map(|filter| has_filter(&retry, filter)), [true, false]);
+}

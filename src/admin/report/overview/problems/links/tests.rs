@@ -41,3 +41,14 @@ fn a_fresh_rejection_is_a_warning_only_while_the_link_reconnects_and_messages_ar
     assert!(!warns(29_000, Some(0), 20_000));
     assert!(!warns(29_000, None, 1_000));
 }
+
+#[test]
+fn only_a_bridge_with_a_stored_session_is_advised_a_clean_start() {
+    for may_have_forbidden_filter in [false, true] {
+        let failed_stage = Some(LinkStage::Login);
+        let link = LinkSnapshot { failed_stage, rejected: true, may_have_forbidden_filter, ..LinkSnapshot::default() };
+        let remedy = offline_remedy(&link, &BridgeFiles::default());
+        assert!(remedy.starts_with("Check client_id, the user name and the password"), "{remedy}");
+        assert_eq!(remedy.contains("session_expiry = \"0s\""), may_have_forbidden_filter, "{remedy}");
+    }
+}
