@@ -58,3 +58,7 @@ pub const QOS0_EXCEPTIONS: &str =
 pub const CLEAN_START: &str = "RabbitMQ also rejects a login whose session has a filter that is now \
     forbidden. In that case, reload once with session_expiry = \"0s\", which deletes waiting commands, and then \
     restore the key.";
+
+/// Why a bridge stays offline at a central broker that may speak only MQTT 3.1.1.
+pub const NEEDS_MQTT5: &str = "The central broker may not speak MQTT 5.0. The bridge does not try 3.1.1, which would \
+    strip the deadlines of commands, so messages stay queued. Enable MQTT 5.0 there, or remove deadline_property.";

@@ -1,7 +1,9 @@
 //! One recipient's copy of a command: what is kept of it, its row in the store, and its report.
 
 use bytes::Bytes;
-use tidegate_model::delivery_report::{DeliveryReportRule, PAYLOAD_BYTES_MAX, REPORT_START, Reason, to_json};
+use tidegate_model::delivery_report::{
+    DeliveryReportRule, PAYLOAD_BYTES_MAX, REPORT_START, Reason, Recipient, to_json,
+};
 use tidegate_model::storage::RowSpace;
 use tidegate_model::varint::{put_bytes, put_varint, take_varint};
 use tidegate_model::{Message, MessageHead, Properties, Qos, QueueId, Seq, Wall, topic};
@@ -27,13 +29,8 @@ pub(crate) fn digest(rules: &[DeliveryReportRule], message: &Message) -> Option<
 
     let correlation_data = message.properties().and_then(|all| all.correlation_data.clone());
     let response_topic = Some(rule.topic.clone());
-    let properties = Some(Box::new(Properties { response_topic, correlation_data, ..Properties::default() }));
-    let head = MessageHead {
-        published: message.published(),
-        expires: message.expires(),
-        properties,
-        ..MessageHead::default()
-    };
+    let head =
+        head_of_digest(message, Properties { response_topic, correlation_data, ..Properties::default() });
     Some(Message::new(message.topic(), payload_start(message.payload()), head))
 }
 
@@ -51,8 +48,7 @@ fn payload_start(payload: &[u8]) -> &[u8] {
 pub(crate) struct CommandCopy {
     /// The command's [`digest`].
     pub(crate) digest: Message,
-    /// The recipient's client ID, or the name of its queue. Empty if the report is for no single recipient.
-    pub(crate) to: Box<str>,
+    pub(crate) to: Recipient,
     /// Whether the recipient may have the command, or may still get it in another way.
     pub(crate) may_arrive: bool,
 }
@@ -70,7 +66,10 @@ impl CommandCopy {
     /// The copy's memory in bytes, which is more than its row. The digest counts for each copy, since a restart
     /// ends its sharing.
     pub(crate) fn bytes(&self) -> usize {
-        OVERHEAD_BYTES + self.digest.memory() + self.to.len()
+        OVERHEAD_BYTES
+            + self.digest.memory()
+            + self.to.name.len()
+            + self.to.user.as_deref().map_or(0, str::len)
     }
 
     /// The last level of the topic of the copy's report.
@@ -92,6 +91,7 @@ impl CommandCopy {
     }
 
     /// Writes the copy's row: a sequence number and a queue's ID, or 0 and a reason; then the copy's fields.
+    /// The recipient's user is the only user property of the digest.
     pub(super) fn put_row(&self, number: u64, state: StoredState, journal: &mut Journal) {
         let (seq, detail) = match state {
             StoredState::Open(queue, seq) => (seq, queue.0.into()),
@@ -101,8 +101,11 @@ impl CommandCopy {
         for field in [seq, detail, self.may_arrive.into()] {
             put_varint(&mut row, field);
         }
-        put_bytes(&mut row, self.to.as_bytes());
-        self.digest.encode(&mut row);
+        put_bytes(&mut row, self.to.name.as_bytes());
+        match &self.to.user {
+            Some(user) => with_user(&self.digest, Some(user)).encode(&mut row),
+            None => self.digest.encode(&mut row),
+        }
         journal.put(RowSpace::Broker, row_key(number), row.into());
     }
 
@@ -113,9 +116,26 @@ impl CommandCopy {
             (seq, queue) => StoredState::Open(QueueId(queue), seq),
         };
         let may_arrive = take_varint(&mut row)? != 0;
-        let to = take_text(&mut row)?;
-        let digest = Message::decode(&Bytes::copy_from_slice(row)).ok()?;
-        Some((Self { digest, to, may_arrive }, state))
+        let name = take_text(&mut row)?;
+        let stored = Message::decode(&Bytes::copy_from_slice(row)).ok()?;
+        let user = stored.properties().and_then(|all| all.user.first()).map(|(_, user)| (**user).into());
+        Some((Self { digest: with_user(&stored, None), to: Recipient { name, user }, may_arrive }, state))
+    }
+}
+
+fn with_user(digest: &Message, user: Option<&str>) -> Message {
+    let mut properties = digest.properties().cloned().unwrap_or_default();
+    properties.user = user.map(|user| ("user".into(), user.into())).into_iter().collect();
+    digest.with_head(head_of_digest(digest, properties))
+}
+
+fn head_of_digest(command: &Message, properties: Properties) -> MessageHead {
+    let properties = Some(Box::new(properties));
+    MessageHead {
+        published: command.published(),
+        expires: command.expires(),
+        properties,
+        ..MessageHead::default()
     }
 }
 

@@ -18,14 +18,16 @@ pub(crate) mod copy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tidegate_model::delivery_report::{DeliveryReportStatus, MEMORY_BYTES_MAX, Reason};
+use tidegate_model::delivery_report::{DeliveryReportStatus, MEMORY_BYTES_MAX, Reason, Recipient};
 use tidegate_model::storage::RowSpace;
 use tidegate_model::{Calendar, Message, Mono, Now, Outflow, QueueId, QueueKey, Seq, Wall};
 
 use crate::journal::Journal;
 use crate::queue::table::Queues;
+use crate::session::Session;
 use copy::{CommandCopy, StoredState, number_of_row, row_key};
 
 /// The most memory of open copies, in bytes: enough for 10,000 with a long payload. Beyond it the oldest is
@@ -50,6 +52,8 @@ struct OpenCopy {
     is_forwarded: bool,
     /// Whether the copy was reported at its expiry, so that only an acknowledgement is reported again.
     is_reported: bool,
+    /// What `may_arrive` of the copy was before it was last sent.
+    could_arrive_before: bool,
 }
 
 /// The open copies and the waiting reports. Each has a number, which grows with time and names its row.
@@ -81,7 +85,10 @@ impl DeliveryReports {
         let room = COMMAND_BYTES_MAX.min(MEMORY_BYTES_MAX.saturating_sub(self.bytes));
         if copies.iter().map(|(copy, _)| copy.bytes()).sum::<usize>() > room {
             self.count_lost(copies.len());
-            copies = vec![(CommandCopy { to: "".into(), ..copies[0].0.clone() }, Err(Reason::Untracked))];
+            copies = vec![(
+                CommandCopy { to: Recipient::default(), ..copies[0].0.clone() },
+                Err(Reason::Untracked),
+            )];
             copies.retain(|(for_all, _)| for_all.bytes() <= room);
         }
 
@@ -109,14 +116,35 @@ impl DeliveryReports {
         self.counts.lost += reports as u64;
     }
 
-    /// Records that the message at `place` is sent to a client or a bridge.
     #[inline(always)]
-    pub(crate) fn on_sent(&mut self, place: Place, is_to_bridge: impl FnOnce() -> bool) {
-        if !self.places.is_empty()
-            && let Some(open) = self.places.get(&place).and_then(|number| self.open.get_mut(number))
-        {
-            open.copy.may_arrive = true;
-            open.is_forwarded = is_to_bridge();
+    pub(crate) fn has_open_copies(&self) -> bool {
+        !self.places.is_empty()
+    }
+
+    /// Records that the message at `place` is sent to the client or the bridge of `session`, as `user`.
+    #[inline(never)]
+    pub(crate) fn on_sent(&mut self, place: Place, session: &Session, user: Option<&Arc<str>>) {
+        let Some(open) = self.places.get(&place).and_then(|number| self.open.get_mut(number)) else { return };
+        open.could_arrive_before = std::mem::replace(&mut open.copy.may_arrive, true);
+        open.is_forwarded = session.kind().is_bridge();
+
+        // Name the user who gets the copy, since another may have had the session when the copy was queued.
+        if *open.copy.to.name == **session.client_id() && open.copy.to.user.as_ref() != user {
+            let bytes_before = open.copy.bytes();
+            open.copy.to.user = user.cloned();
+            if self.bytes - bytes_before + open.copy.bytes() > MEMORY_BYTES_MAX {
+                open.copy.to.user = None;
+            }
+            self.bytes = self.bytes - bytes_before + open.copy.bytes();
+            self.open_bytes = self.open_bytes - bytes_before + open.copy.bytes();
+        }
+    }
+
+    /// Reports the message at `place`, which is about to leave because it was too large for its last delivery.
+    pub(crate) fn on_too_large(&mut self, place: Place, journal: &mut Journal) {
+        if let Some(open) = self.places.get(&place).and_then(|number| self.open.get_mut(number)) {
+            open.copy.may_arrive = open.could_arrive_before;
+            self.end(place, Reason::TooLarge, journal);
         }
     }
 
@@ -235,7 +263,10 @@ impl DeliveryReports {
         self.open_bytes += copy.bytes();
         self.bytes += copy.bytes();
         self.places.insert(place, number);
-        self.open.insert(number, OpenCopy { copy, place, expires, is_forwarded: false, is_reported: false });
+        let could_arrive_before = copy.may_arrive;
+        let open =
+            OpenCopy { copy, place, expires, is_forwarded: false, is_reported: false, could_arrive_before };
+        self.open.insert(number, open);
     }
 
     #[inline(never)]

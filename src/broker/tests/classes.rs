@@ -591,7 +591,13 @@ fn a_message_of_a_memory_topic_costs_no_clean_session_a_message() {
         worker
     }));
     for job in 0..21 * workers.len() {
-        rig.publish(sender, &format!("job/{}", job % workers.len()), &"x".repeat(10_000), Qos::AtLeastOnce, 1);
+        rig.publish(
+            sender,
+            &format!("job/{}", job % workers.len()),
+            &"x".repeat(10_000),
+            Qos::AtLeastOnce,
+            1,
+        );
     }
 
     rig.publish(sender, "memory/picture", &"x".repeat(400_000), Qos::AtLeastOnce, 1);

@@ -320,6 +320,11 @@ causes! {
         "{who} sends ACK or NACK for a message that another connection got, which is ignored."
         Say("This is normal after a reconnect, and the message is redelivered. If it keeps happening, make \
              the program acknowledge each message on the connection that got it.");
+    /// A message exceeds the Maximum Packet Size of its recipient.
+    TooLargeForClient "too_large_for_client"
+        "{who} does not get a message that is too large for it, on {detail}."
+        Say("Send shorter messages, or raise the Maximum Packet Size in the device, which is often the size of its \
+             buffer.");
     /// A wildcard as other brokers write it.
     ForeignWildcard "foreign_wildcard"
         "{who} subscribes to {detail}, which is a literal name here, not a wildcard."

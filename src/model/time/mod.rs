@@ -144,6 +144,12 @@ pub fn parse_utc(text: &str) -> Option<Wall> {
     Some(Wall(u64::try_from(at.unix_timestamp()).ok()? * 1000))
 }
 
+/// Reads a time of RFC 3339 from 1970 on, which has a time zone.
+pub fn parse_rfc3339(text: &str) -> Option<Wall> {
+    let time = ::time::OffsetDateTime::parse(text, &::time::format_description::well_known::Rfc3339).ok()?;
+    u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok().map(Wall)
+}
+
 /// The first 00:00 UTC at or after `date` that begins this day of a month, or the last day of a shorter
 /// month.
 pub fn next_day_of_month(date: Wall, day: u8) -> Wall {

@@ -16,7 +16,7 @@ use thiserror::Error;
 pub enum SendError {
     /// The packet exceeds the client's Maximum Packet Size `[MQTT-3.1.2-24]`. A message counts as delivered
     /// then `[MQTT-3.1.2-25]`.
-    #[error("a packet of {bytes} bytes where the client takes {bytes_max}")]
+    #[error("a packet of {bytes} bytes exceeds the client's Maximum Packet Size of {bytes_max}")]
     TooLarge {
         /// Bytes of the packet.
         bytes: usize,

@@ -119,6 +119,10 @@ pub struct LinkActivity {
     pub resent: u64,
     /// Messages that came from the central broker.
     pub received: u64,
+    /// Those of them that came after their deadline, or while the date was unknown.
+    pub late: Option<u64>,
+    /// Those of them whose deadline could not be read.
+    pub deadlines_unreadable: Option<u64>,
     /// Connections after the first one.
     pub reconnects: u64,
     /// Length of the outage that the open connection has ended; `None`: offline, or there was none.
@@ -141,6 +145,8 @@ impl LinkActivity {
             in_flight: if is_up { link.in_flight } else { 0 },
             resent: link.resent,
             received: link.received,
+            late: Some(link.counters.late),
+            deadlines_unreadable: Some(link.counters.deadlines_unreadable),
             reconnects: link.reconnects,
             ended_outage_ms: if is_up { last_outage_ms } else { None },
             remarks: rejected.chain(link.remarks.iter().cloned()).collect(),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 use tidegate_model::Mono;
 use tidegate_model::api::DemandFilters;
+use tidegate_model::status::LoginHint;
 use tidegate_model::text::units::duration;
 
 use super::codec::Codec;
@@ -302,8 +303,8 @@ impl ProtocolClient for MqttClient {
         }
     }
 
-    fn has_kept_session(&self) -> bool {
-        self.login_fallback.has_kept_session(self.address)
+    fn login_hint(&self) -> Option<LoginHint> {
+        self.login_fallback.hint(self.address)
     }
 
     fn rejected_report(&self) -> Option<&str> {

@@ -131,7 +131,11 @@ fn add_activity(block: &mut FigureBlock, activity: &LinkActivity) {
         block.detail("sent again", messages(activity.resent));
     }
     if activity.received > 0 {
-        block.detail("inbound", format!("{} from the central broker", messages(activity.received)));
+        let dropped = in_brackets(&labelled_counts([
+            (activity.late.unwrap_or(0), "late"),
+            (activity.deadlines_unreadable.unwrap_or(0), "with an unreadable deadline"),
+        ]));
+        block.detail("inbound", format!("{} from the central broker{dropped}", messages(activity.received)));
     }
     block.detail("packs", activity.pack.as_ref().map(packs).unwrap_or_default());
 }

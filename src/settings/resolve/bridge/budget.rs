@@ -53,7 +53,8 @@ pub(super) fn add_warnings(link: &LinkConfig, warnings: &mut Vec<String>) {
              lists its interfaces"
         ));
     }
-    for name in link.unmetered.iter().filter(|name| is_in_application_container() && is_container_link(name)) {
+    for name in link.unmetered.iter().filter(|name| is_in_application_container() && is_container_link(name))
+    {
         warnings.push(format!(
             "bridge \"{bridge}\": budget.unmetered names {name}, but in this container {name} is every uplink of \
              the host, so a SIM counts as free too; use the host's network (network_mode: host), or remove the name"

@@ -195,7 +195,11 @@ fn a_container_is_warned_that_its_own_interface_is_every_uplink() {
 
     ip("tuntap add tap0 mode tap");
     let config = bridge(&upstream, "budget = { bytes = \"1GB\", unmetered = [\"tap0\"] }");
-    GatewayOptions::new().config(&config).variable("container", "oci").start().await_line(&["this container tap0"]);
+    GatewayOptions::new()
+        .config(&config)
+        .variable("container", "oci")
+        .start()
+        .await_line(&["this container tap0"]);
 }
 
 #[test]

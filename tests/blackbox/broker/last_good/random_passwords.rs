@@ -87,7 +87,8 @@ fn admitted_by(text: &str) -> Logins {
     let mut logins = Logins::new();
     for user in USERS {
         let lines = Vec::from_iter(text.lines().filter(|line| line.split(':').next() == Some(user)));
-        let has_only = |password: &&str| lines.iter().all(|line| *line == format!("{user}:{}", hash(password)));
+        let has_only =
+            |password: &&str| lines.iter().all(|line| *line == format!("{user}:{}", hash(password)));
         let Some(password) = PASSWORDS.into_iter().find(has_only) else { continue };
         if !lines.is_empty() {
             logins.insert((user, password));

@@ -199,7 +199,10 @@ fn has_filter(subscribe: &[u8], filter: &str) -> bool {
 #[test]
 fn a_filter_is_subscribed_although_one_of_higher_qos_covers_it() {
     let rule = |filter: &str, qos| Rule { filter: filter.into(), qos, retain: false, ..Rule::default() };
-    let inbound = vec![rule("plant/setpoint", tidegate_model::Qos::AtMostOnce), rule("plant/#", tidegate_model::Qos::AtLeastOnce)];
+    let inbound = vec![
+        rule("plant/setpoint", tidegate_model::Qos::AtMostOnce),
+        rule("plant/#", tidegate_model::Qos::AtLeastOnce),
+    ];
     let mut session = MqttClient::new(LinkConfig { inbound, ..config(0) });
     open(&mut session, 0);
     receive(&mut session, &[0x20, 5, 0, 0, 2, 0x29, 0], 0);

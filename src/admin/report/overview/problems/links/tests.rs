@@ -44,11 +44,11 @@ fn a_fresh_rejection_is_a_warning_only_while_the_link_reconnects_and_messages_ar
 
 #[test]
 fn only_a_bridge_with_a_stored_session_is_advised_a_clean_start() {
-    for may_have_forbidden_filter in [false, true] {
+    for login_hint in [None, Some(LoginHint::StoredSession)] {
         let failed_stage = Some(LinkStage::Login);
-        let link = LinkSnapshot { failed_stage, rejected: true, may_have_forbidden_filter, ..LinkSnapshot::default() };
+        let link = LinkSnapshot { failed_stage, rejected: true, login_hint, ..LinkSnapshot::default() };
         let remedy = offline_remedy(&link, &BridgeFiles::default());
         assert!(remedy.starts_with("Check client_id, the user name and the password"), "{remedy}");
-        assert_eq!(remedy.contains("session_expiry = \"0s\""), may_have_forbidden_filter, "{remedy}");
+        assert_eq!(remedy.contains("session_expiry = \"0s\""), login_hint.is_some(), "{remedy}");
     }
 }
