@@ -10,7 +10,7 @@ pub(crate) const NAMED_QUEUES: &str = "write a named queue as [[queue_def]]";
 const AGE_WORDS: [&str; 3] = ["ttl", "message_ttl", "retention"];
 
 /// Sections whose keys are named in hints.
-const SECTIONS: [&str; 24] = [
+const SECTIONS: [&str; 25] = [
     "listener",
     "access",
     "jwt",
@@ -31,6 +31,7 @@ const SECTIONS: [&str; 24] = [
     "unpack",
     "expect",
     "delivery_report",
+    "presence",
     "fleet",
     "admin",
     "clock",

@@ -19,6 +19,11 @@ pub(crate) enum RuleError {
         "cannot be used with `qos = 0`: stored messages are forwarded with QoS 1. Set `qos = 1`, or remove `keep_qos0`"
     )]
     KeepQos0WithQos0,
+    #[error(
+        "forwards retained messages over MQTT with QoS 0, and queues none: remove `qos`, `keep_qos0`, `retain` and \
+         `remote_topic` from this rule, or remove `last_value_only`"
+    )]
+    NoLastValue,
     #[error("is the whole topic at the central broker, so remote_prefix has no meaning: remove one of them")]
     TopicWithPrefix,
     #[error("is empty: write the topic at the central broker, or remove the key")]

@@ -84,6 +84,8 @@ pub struct LinkSessionConfig {
     pub live: Option<bool>,
     /// The topics on which QoS 0 messages are queued, if any.
     pub keep_qos0: Option<TopicFlagRules>,
+    /// The topics on which a retained message that the bridge misses is no loss.
+    pub last_value_only: Option<TopicFlagRules>,
     /// The topics whose messages are queued without a promise, if any.
     pub best_effort: Option<TopicFlagRules>,
     /// Whether the session's messages get a message ID.

@@ -1,6 +1,6 @@
 //! A *port* lists all that one part may do to the core. The part takes the port, and never the [`Dispatcher`].
 //!
-//! The port of the expected devices is in [`states`](super::publish::states).
+//! The port of the expected devices and the presence is in [`states`](super::publish::states).
 
 use tidegate_model::{Durability, Message, Now};
 

@@ -84,7 +84,7 @@ impl CompactCounters {
             | Outflow::Dropped(DropCause::Rejected | DropCause::Qos0Rejected | DropCause::NoRule) => {
                 &mut self.rare().rejected
             }
-            Outflow::Dropped(_) => &mut self.rare().dropped_oldest,
+            Outflow::Superseded | Outflow::Dropped(_) => &mut self.rare().dropped_oldest,
         };
         *counter += 1;
     }

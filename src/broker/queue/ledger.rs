@@ -7,6 +7,7 @@
 //! path can skip the count.
 
 use tidegate_model::bridge::ledger::{Inflow, Ledger};
+use tidegate_model::bridge::topic_flag::TopicFlagRules;
 use tidegate_model::{DropCause, Message, Outflow, Qos};
 
 use super::overflow::OverflowOutcome;
@@ -18,6 +19,7 @@ pub(super) struct LedgerAccount {
     pub(super) ledger: Ledger,
     /// Unqueued messages that the bridge has not reported on.
     unqueued: u64,
+    last_value_only: Option<TopicFlagRules>,
 }
 
 impl From<DiscardCause> for Outflow {
@@ -44,6 +46,22 @@ impl Queue {
     /// bridge's queue.
     pub fn ledger(&self) -> Option<(&Ledger, u64)> {
         self.counters.account.as_ref().map(|account| (&account.ledger, self.messages + account.unqueued))
+    }
+
+    /// Sets the topics on which a retained message that the bridge misses is no loss.
+    pub(crate) fn set_last_value_only(&mut self, topics: Option<TopicFlagRules>) {
+        if let Some(account) = &mut self.counters.account {
+            account.last_value_only = topics;
+        }
+    }
+
+    /// Counts an unqueued QoS 0 message that has not reached the bridge. Returns whether that is a loss.
+    pub(crate) fn miss_unqueued(&mut self, cause: DropCause, message: &Message) -> bool {
+        let last_value_only =
+            self.counters.account.as_ref().and_then(|account| account.last_value_only.as_ref());
+        let outflow = Outflow::Dropped(cause).of_unqueued(message, last_value_only);
+        self.unqueued_left_with(outflow, 1, message);
+        outflow != Outflow::Superseded
     }
 
     /// Counts all remaining messages as `outflow` before the queue is removed. Returns the final ledger.

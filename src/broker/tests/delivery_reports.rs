@@ -90,6 +90,53 @@ impl Rig {
 }
 
 #[test]
+fn a_report_names_the_user_of_the_session_also_after_a_restart() {
+    let mut rig = site(limits());
+    let conn = rig.login(Some("battery-1"), "a7f3", true);
+    rig.subscribe(conn, "all", Qos::AtLeastOnce);
+    rig.lose(conn);
+    rig.expiring_command("all", "close", 60);
+
+    rig.kill_and_restart(1);
+    rig.advance_secs(60);
+    let reports = rig.wake("centre");
+    assert_eq!(Vec::from_iter(reports.iter().map(|report| member(report, "user"))), [Some("battery-1")]);
+}
+
+#[test]
+fn a_report_names_the_user_who_has_got_the_command() {
+    let mut rig = site(limits());
+    let conn = rig.login(Some("ann"), "shared", true);
+    rig.subscribe(conn, "all", Qos::AtLeastOnce);
+    rig.lose(conn);
+    rig.send_command("all", "close");
+
+    let conn = rig.login(Some("another"), "shared", true);
+    rig.drain(conn);
+    rig.run_timers();
+    assert_eq!(member(&rig.wake("centre")[0], "user"), Some("another"));
+}
+
+#[test]
+fn a_command_that_is_too_large_is_dropped_unless_it_was_sent_before() {
+    for (was_sent, report) in [(false, "long a dropped too_large"), (true, "long a unconfirmed too_large")] {
+        let mut rig = site(limits());
+        rig.sleeper("a", "all");
+        rig.send_command("all", "long");
+        if was_sent {
+            let (conn, _) = rig.durable("a");
+            rig.lose(conn);
+        }
+
+        let (conn, _) = rig.durable("a");
+        let delivery = rig.deliveries(conn)[0].id.unwrap();
+        rig.send(conn, ClientCommand::TooLarge { delivery });
+        assert_eq!(rig.reports(), [report]);
+        assert_eq!(rig.queue("a").messages, 0);
+    }
+}
+
+#[test]
 fn each_recipient_is_reported_as_delivered_at_its_own_acknowledgement() {
     let mut rig = site(limits());
     rig.sleeper("a", "all");

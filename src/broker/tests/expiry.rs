@@ -57,19 +57,37 @@ fn a_pass_settles_the_expired_messages_of_an_absent_consumer_and_reads_hardly_mo
 }
 
 #[test]
-fn a_delivery_that_was_in_flight_is_repeated_though_the_messages_behind_it_have_expired() {
+fn a_delivery_that_was_in_flight_is_not_repeated_after_its_expiry() {
     let (mut rig, publisher) = absent();
     let conn = rig.connect_with("a", |request| request.receive_max = 2);
     publish_many(&mut rig, publisher, 300, Some(5));
-    let sent = rig.payloads(conn);
-    assert_eq!(sent.len(), 2);
+    assert_eq!(rig.payloads(conn).len(), 2);
     rig.lose(conn);
     publish_many(&mut rig, publisher, 3, None);
     rig.advance_secs(PASS_SECS);
     assert_eq!((rig.queue("a").messages, rig.queue("a").counters.expired), (5, 298));
+    let conn = rig.connect_with("a", |request| request.receive_max = 2);
+    assert_eq!(rig.drain(conn), ["0 of None", "1 of None", "2 of None"]);
+    assert_eq!((rig.queue("a").messages, rig.queue("a").counters.expired), (0, 300));
+}
+
+#[test]
+fn a_qos_2_handshake_that_has_begun_is_completed_after_the_expiry() {
+    let mut rig = Rig::new();
     let (conn, _) = rig.durable("a");
-    let got = rig.drain(conn);
-    assert_eq!((&got[..2], got.len()), (&sent[..], 5));
+    rig.subscribe(conn, "t", Qos::ExactlyOnce);
+    let published = rig.now().wall;
+    let expires = Some(published.plus_secs(5));
+    let head = MessageHead { qos: Qos::ExactlyOnce, published, expires, ..MessageHead::default() };
+    let publisher = rig.transient("p");
+    let request = PublishRequest { tag: ReplyTag(1), message: Message::new("t", b"once", head) };
+    rig.send(publisher, ClientCommand::Publish(request));
+    assert_eq!(rig.payloads(conn), ["once"]);
+
+    rig.lose(conn);
+    rig.advance_secs(2 * PASS_SECS);
+    let (conn, _) = rig.durable("a");
+    assert_eq!(rig.payloads(conn), ["once"]);
 }
 
 #[test]

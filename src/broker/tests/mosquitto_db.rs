@@ -190,6 +190,7 @@ fn a_bridge_gets_the_backlog_of_this_host_or_else_of_the_newest_one() {
             live: None,
             keep_qos0: None,
             best_effort: None,
+            last_value_only: None,
             sends_ids: false,
             needs_unmetered: false,
             priority: None,

@@ -81,6 +81,7 @@ impl Rig {
             live: None,
             keep_qos0: None,
             best_effort: None,
+            last_value_only: None,
             sends_ids: false,
             needs_unmetered: false,
             priority,

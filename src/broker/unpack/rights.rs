@@ -70,7 +70,7 @@ impl Unpacker {
         if limits.is_receipt_topic(topic) {
             return Err("the topic is reserved for receipts".into());
         }
-        if limits.is_report_topic(topic) {
+        if limits.is_gateway_topic(topic) {
             return Err("the topic is reserved for delivery reports".into());
         }
         if !pack::may_contain(pack_topic, topic) {

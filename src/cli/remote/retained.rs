@@ -97,7 +97,9 @@ pub fn retained(args: &RetainedArgs) -> anyhow::Result<ExitCode> {
                 after = format!("&after={}", encode_segment(&next));
             }
             if filter.starts_with(['#', '+']) && TerminalSize::stdout().is_some() && !*json {
-                show("Topics that begin with $ are left out: name their first level, as in '$SYS/#'.\n")?;
+                show(
+                    "Topics that begin with $ are left out: name their first level, as in '$online/#' or '$SYS/#'.\n",
+                )?;
             }
         }
     }

@@ -13,6 +13,8 @@
 //!
 //! Bounds: one counter for each term, and one topic of [`TOPIC_BYTES_MAX`] for each [`DropCause`].
 
+use super::topic_flag::TopicFlagRules;
+use crate::message::Message;
 use crate::time::Wall;
 
 /// A longer topic of a dropped message is truncated.
@@ -48,6 +50,8 @@ pub enum Outflow {
     Purged,
     /// The message was moved to another queue.
     MovedOut,
+    /// A rule with `last_value_only` has missed the retained message, and its topic's last value follows.
+    Superseded,
     /// The message is lost.
     Dropped(DropCause),
 }
@@ -92,12 +96,20 @@ impl Inflow {
 }
 
 impl Outflow {
-    const DROPPED_FROM: usize = 7;
+    const DROPPED_FROM: usize = 8;
 
     /// What a consumer's positive or negative acknowledgement means.
     #[inline]
     pub fn settled(accepted: bool) -> Self {
         if accepted { Self::Acknowledged } else { Self::Dropped(DropCause::Rejected) }
+    }
+
+    /// How an unqueued `message` counts that has left in this way, given the bridge's topics with `last_value_only`.
+    #[inline]
+    pub fn of_unqueued(self, message: &Message, last_value_only: Option<&TopicFlagRules>) -> Self {
+        let is_missed = matches!(self, Self::Dropped(DropCause::Qos0Offline | DropCause::Qos0Congested));
+        let value_follows = |rules: &TopicFlagRules| message.retain() && rules.is_set_for(message.topic());
+        if is_missed && last_value_only.is_some_and(value_follows) { Self::Superseded } else { self }
     }
 
     /// Whether the consumer rejected the message.
@@ -115,6 +127,7 @@ impl Outflow {
             Self::Purged => 4,
             Self::MovedOut => 5,
             Self::NoSubscribers => 6,
+            Self::Superseded => 7,
             Self::Dropped(cause) => Self::DROPPED_FROM + cause as usize,
         }
     }

@@ -43,6 +43,7 @@ url = "mqtt://localhost:2"
 filter = "c/#"
 [[unpack]]
 filter = "+/pack"
+[presence]
 [[delivery_report]]
 filter = "a/commands"
 topic = "reports"

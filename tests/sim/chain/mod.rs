@@ -4,10 +4,12 @@
 //! A seed draws the machines and the features (`setup`), then minutes of traffic and faults (`faults`,
 //! `unpacker`, `exclude`, `no_room`, `flow`, `links`). Then all is healthy, and `checks` compares what has arrived with
 //! what was promised (`model`, `ends`, `values`, `waits`, `ages`, `reports`) and with what was counted (`ledgers`).
+//! Each seed has a second run, with deadlines and `[presence]` (`control_room`).
 
 mod ages;
 mod budget;
 mod checks;
+mod control_room;
 mod copies;
 mod ends;
 mod exclude;
@@ -200,7 +202,8 @@ fn every_acknowledged_message_goes_the_whole_way() {
 #[test]
 fn any_seeds() {
     let seeds = seeds::seeds_in("TIDEGATE_CHAIN_SEEDS").unwrap_or(1..4);
-    assert!(run_all(seeds).of("runs") > 0);
+    assert!(run_all(seeds.clone()).of("runs") > 0);
+    assert!(control_room::run_all(seeds).of("runs") > 0);
 }
 
 /// The remedy of forwarding-details.md, "Dead letters". In this seed the unpacker's backlog crawls without it.

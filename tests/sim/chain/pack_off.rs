@@ -23,6 +23,7 @@ pub fn world(behaviour: Behaviour) -> World {
         retained_max: None,
         has_inbox_bytes_max: false,
         has_reports: false,
+        has_control_room: false,
         host: "gateway-0",
         shape: LTE,
         clock: Clock::Battery,

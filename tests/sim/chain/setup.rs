@@ -2,7 +2,7 @@
 
 use super::links::Links;
 use super::no_room::{DISPLAY_BYTES, INBOX_BYTES};
-use super::reports;
+use super::{control_room, reports};
 use crate::kit::Random;
 use crate::kit::SECOND;
 use crate::kit::gateway::Clock;
@@ -57,6 +57,8 @@ pub struct SiteSetup {
     pub has_inbox_bytes_max: bool,
     /// It has delivery reports, and a device that sleeps.
     pub has_reports: bool,
+    /// It has commands with a deadline, and `[presence]`.
+    pub has_control_room: bool,
     /// Set if it changes between a Wi-Fi and a SIM.
     pub links: Option<Links>,
 }
@@ -207,6 +209,7 @@ impl Setup {
         lines.push(format!("[[bridge]]\nname = \"datacenter\"\nclient_id = \"{}\"\n{BACKOFF}", site.host));
         lines.push(self.addresses(bridge.brokers));
         let keys = bridge.keys.iter().filter(|key| site.nat.is_none() || !key.starts_with("keep_alive"));
+        let keys = keys.filter(|key| !site.has_control_room || **key != "protocol = 4");
         lines.extend(keys.map(|key| (*key).to_owned()));
         lines.extend(site.nat.map(|_| "keep_alive = \"auto\"".to_owned()));
         // The inbound window is larger than the small queue, and smaller than the central broker's window.
@@ -242,6 +245,7 @@ impl Setup {
             lines.push(format!("[[bridge.in]]\nfilter = \"setpoints/{index}/#\""));
         }
         lines.extend(self.out_rules(index, bridge));
+        lines.extend(site.has_control_room.then(|| control_room::CONFIG.to_owned()));
         lines.extend(site.has_reports.then(|| reports::CONFIG.to_owned()));
         lines.join("\n")
     }
@@ -358,6 +362,7 @@ impl SiteSetup {
             retained_max: None,
             has_inbox_bytes_max: false,
             has_reports: false,
+            has_control_room: false,
             links: None,
         }
     }

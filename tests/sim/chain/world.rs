@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tidegate_bridge::status::LinkState;
 
 use super::ages::{self, FirstSends};
+use super::control_room::Order;
 use super::flow::Flow;
 use super::ledgers::Ledgers;
 use super::model::{Excuses, Kind, Loss, Model};
@@ -45,6 +46,10 @@ pub enum Role {
     Valve(usize),
     /// Gets the delivery reports of its site.
     Clerk(usize),
+    /// Sends commands with a deadline in the datacenter.
+    Dispatcher,
+    /// Gets the dispatcher's commands, and comes and goes.
+    Battery(usize),
     /// Publishes commands in the datacenter.
     Commander,
     /// Publishes retained setpoints in the datacenter.
@@ -110,6 +115,7 @@ pub struct World {
     pub model: Model,
     pub ledgers: Ledgers,
     pub reports: Reports,
+    pub orders: Vec<Order>,
     pub first_sends: FirstSends,
     pub flow: Option<Flow>,
     pub tally: Tally,
@@ -165,6 +171,7 @@ impl World {
             model: Model::default(),
             ledgers: Ledgers::default(),
             reports: Reports::default(),
+            orders: Vec::new(),
             first_sends: FirstSends::default(),
             flow: None,
             tally: Tally::default(),
@@ -377,6 +384,7 @@ impl World {
         self.follow_reports(role, &seen)?;
         match (role, seen) {
             (Role::Planner | Role::Controller(_) | Role::Valve(_) | Role::Clerk(_), _) => {}
+            (Role::Dispatcher | Role::Battery(_), seen) => self.follow_orders(&seen)?,
             (_, Seen::Sent(number)) => self.on_sent(number as usize),
             (_, Seen::Answered(number, reason)) => self.on_answer(role, number as usize, reason),
             (Role::Device(site), Seen::Disconnected) => self.sites[site].unconfirmed.clear(),

@@ -36,6 +36,7 @@ pub struct Client {
     /// It is logged in and subscribed.
     is_ready: bool,
     offline_until: u64,
+    deaf_until: Option<u64>,
     waiting: VecDeque<(u64, Publish)>,
     in_flight: BTreeMap<u16, u64>,
     last_id: u16,
@@ -56,6 +57,7 @@ impl Client {
             input: Vec::new(),
             is_ready: false,
             offline_until: 0,
+            deaf_until: None,
             waiting: VecDeque::new(),
             in_flight: BTreeMap::new(),
             last_id: 0,
@@ -97,12 +99,20 @@ impl Client {
         self.seen.push(Seen::Disconnected);
     }
 
+    /// Reads nothing more, as behind a pulled cable, and reconnects at `until`.
+    pub fn go_deaf(&mut self, until: u64) {
+        self.deaf_until = Some(until);
+    }
+
     pub fn take_seen(&mut self) -> Vec<Seen> {
         std::mem::take(&mut self.seen)
     }
 
     /// When [`step`](Self::step) has something to do, unless bytes arrive sooner.
     pub fn next_deadline(&self) -> u64 {
+        if let Some(until) = self.deaf_until {
+            return until;
+        }
         match self.socket {
             None => self.offline_until,
             Some(_) if self.may_publish() => 0,
@@ -111,6 +121,13 @@ impl Client {
     }
 
     pub fn step(&mut self, net: &mut Net) {
+        if let Some(until) = self.deaf_until {
+            if net.now >= until {
+                self.deaf_until = None;
+                self.go_offline(until, net);
+            }
+            return;
+        }
         let Some(socket) = self.socket else { return self.connect(net) };
         if net.is_open(socket) == Some(false) {
             return self.go_offline(net.now + SECOND, net);

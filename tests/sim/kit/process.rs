@@ -82,6 +82,7 @@ impl Process {
         links::recall(&broker, &mut settings.bridges);
         links::prepare(&mut broker, &mut settings.bridges, now);
         broker.set_expected(settings.expected_devices(&Default::default()), now);
+        broker.set_presence(&settings.limits, now);
         let (links, requests) = links_channel();
         let reporter = StatusReporter::without_io(&settings, links.clone());
         let Poll::Ready(running) = poll(pin!(RunningLinks::start(links, settings.bridges))) else {

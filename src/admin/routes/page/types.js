@@ -98,6 +98,7 @@
  * @property {number} expired
  * @property {number} purged
  * @property {number} moved_out
+ * @property {number} superseded
  * @property {Record<string, number>} dropped
  */
 

@@ -117,7 +117,7 @@ impl Dispatcher {
         if session.ready().is_none() {
             let cause =
                 if session.is_congested() { DropCause::Qos0Congested } else { DropCause::Qos0Offline };
-            queue.unqueued_left_with(Outflow::Dropped(cause), 1, message);
+            queue.miss_unqueued(cause, message);
             return true;
         }
         debug_assert!(
@@ -127,8 +127,8 @@ impl Dispatcher {
         match self.retained.defer_qos0(session, message, options.retain, &self.journal) {
             None => return false,
             Some(Qos0Deferral::Dropped) => {
-                self.stats.dropped_congested += 1;
-                queue.unqueued_left_with(Outflow::Dropped(DropCause::Qos0Congested), 1, message);
+                let is_lost = queue.miss_unqueued(DropCause::Qos0Congested, message);
+                self.stats.dropped_congested += u64::from(is_lost);
             }
             Some(Qos0Deferral::Until(at)) => {
                 self.stats.delivered[0] += 1;
@@ -143,7 +143,7 @@ impl Dispatcher {
 
     /// Counts an unqueued QoS 0 message that did not reach its bridge.
     pub(crate) fn drop_unqueued(&mut self, key: SessionKey, cause: DropCause, message: &Message) {
-        self.queues[self.sessions[key].queue()].unqueued_left_with(Outflow::Dropped(cause), 1, message);
+        self.queues[self.sessions[key].queue()].miss_unqueued(cause, message);
     }
 
     /// Records the topic of a rejected message in the bridge's ledger.

@@ -20,6 +20,7 @@ impl Dispatcher {
         session.needs_unmetered = link.needs_unmetered;
         session.best_effort = link.best_effort.clone().map(Box::new);
         self.never_expire(key, known.is_none());
+        self.queues[self.sessions[key].queue()].set_last_value_only(link.last_value_only.clone());
         key
     }
 

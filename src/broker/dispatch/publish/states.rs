@@ -1,4 +1,4 @@
-//! Publishing the state of an expected device.
+//! Publishing a *state*: that of an expected device, or of the presence of a client.
 //!
 //! A state is retained at once, and delivered at once wherever there is room. Only a queue that had none gets the
 //! latest state later, once. It leaves the reserve of a full disk to alarms, unless it has high priority itself.
@@ -12,7 +12,7 @@
 //! Bound: [`MISSED_QUEUES_MAX`] for each device.
 
 use tidegate_model::expected::MISSED_QUEUES_MAX;
-use tidegate_model::{Message, Now, QueueId, QueueKey, SharedSort};
+use tidegate_model::{Message, MessageHead, Now, Qos, QueueId, QueueKey, SharedSort, Wall};
 
 use super::PlannedCopy;
 use crate::dispatch::Dispatcher;
@@ -49,7 +49,13 @@ impl MissedQueue {
     }
 }
 
-/// The [port](crate::dispatch::ports) of the expected devices.
+/// A state with this payload. An empty one deletes the topic's state.
+pub(crate) fn state_message(topic: &str, payload: &[u8], published: Wall) -> Message {
+    let head = MessageHead { qos: Qos::AtLeastOnce, retain: true, published, ..MessageHead::default() };
+    Message::new(topic, payload, head)
+}
+
+/// The [port](crate::dispatch::ports) of the expected devices and the presence.
 pub(crate) trait StatePort: Port {
     /// Whether the disk has room to retain a state. If it has, the caller must retain the state now.
     fn admit_retained_state(&mut self, message: &Message) -> bool;

@@ -187,6 +187,7 @@ fn add_ledger(block: &mut FigureBlock, bridge: &BridgeView, links: &[&LinkView])
         ("expired", ledger.expired),
         ("purged", ledger.purged),
         ("moved out", ledger.moved_out),
+        ("superseded", ledger.superseded),
     ];
     for (label, count) in rare.into_iter().filter(|(_, count)| *count > 0) {
         block.detail(label, grouped(count));

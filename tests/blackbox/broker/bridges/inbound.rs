@@ -71,6 +71,57 @@ fn overlapping_in_filters_deliver_each_of_several_equal_commands_once() {
     }
 }
 
+fn with_deadline(message: Message, deadline: &str) -> Message {
+    Message { user: vec![("until".into(), deadline.into())], ..message }
+}
+
+#[test]
+fn a_late_message_goes_to_nobody_and_deletes_the_setpoint_that_it_replaces() {
+    let central = Gateway::start();
+    let gateway = site(central.address(), "in = [{ filter = 'down/#', deadline_property = 'until' }]");
+    let mut battery = subscriber(&gateway, "battery", "down/#");
+    let mut sender = Login::fresh(Version::V5, "sender").open(central.address()).unwrap();
+
+    let in_a_minute = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() + 60_000;
+    let setpoint = |payload| Message::retained("down/setpoint", payload, 1);
+    sender.publish(&with_deadline(setpoint("in time"), &in_a_minute.to_string())).unwrap();
+    let got = battery.message().unwrap();
+    assert!(got.text() == "in time" && got.expiry.is_some_and(|secs| secs <= 60), "{got:?}");
+
+    sender.publish(&with_deadline(setpoint("late"), "2026-01-01T00:00:00Z")).unwrap();
+    sender.publish(&with_deadline(Message::new("down/command", "unreadable", 1), "soon")).unwrap();
+    sender.publish(&Message::new("down/command", "without a deadline", 1)).unwrap();
+    assert_eq!(battery.message().unwrap().text(), "without a deadline");
+    assert_eq!(subscriber(&gateway, "inverter", "down/#").message_within(QUIET).unwrap(), None);
+
+    gateway.await_status("the counts", |status| {
+        let counters = &status["links"][0]["counters"];
+        (counters["late"] == 1 && counters["deadlines_unreadable"] == 1).then_some(())
+    });
+    gateway.await_line(&["neither RFC 3339", "down/command"]);
+}
+
+#[test]
+fn only_a_retained_message_that_a_rule_with_last_value_only_misses_is_no_loss() {
+    let central = Gateway::start();
+    let uplink = Proxy::to(central.address()).unwrap();
+    let gateway = site(uplink.address(), "out = [{ filter = '+/state', last_value_only = true }]");
+    let mut dashboard = subscriber(&central, "dashboard", "+/state");
+    let mut pump = Login::fresh(Version::V5, "pump").open(gateway.address()).unwrap();
+
+    uplink.cut();
+    await_state(&gateway, false);
+    for message in ["1", "2"].map(|value| Message::retained("pump/state", value, 1)) {
+        pump.publish(&message).unwrap();
+    }
+    pump.publish(&Message::new("valve/state", "not retained", 1)).unwrap();
+    uplink.mend();
+
+    assert_eq!(dashboard.message().unwrap().text(), "2");
+    let ledger = &gateway.status()["bridges"][0]["ledger"];
+    assert_eq!((&ledger["superseded"], &ledger["dropped"]["qos0_offline"]), (&2.into(), &1.into()));
+}
+
 #[test]
 fn with_mqtt_311_only_a_topic_that_the_bridge_has_sent_has_echoes() {
     for retain in [true, false] {

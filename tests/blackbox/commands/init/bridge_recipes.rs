@@ -24,7 +24,7 @@ use recipe::{Place, Recipe};
 use site::{Site, Uplink};
 
 /// The blocks that are left out: their page, a part of their text, and why.
-const LEFT_OUT: [(&str, &str, &str); 13] = [
+const LEFT_OUT: [(&str, &str, &str); 17] = [
     ("README.md", "gateway-data", "a whole file, for a checkout"),
     ("docs/configuration.md", "# The configuration of this gateway", "the generated file itself"),
     ("docs/work-queue.md", "[[listener]]", "it sets up a new machine, as `walkthroughs` does"),
@@ -34,6 +34,10 @@ const LEFT_OUT: [(&str, &str, &str); 13] = [
         "its states join the queue that is counted; see `walkthroughs`",
     ),
     ("docs/battery-devices.md", "$queue/", "its commands join a named queue; see `walkthroughs`"),
+    ("docs/device-commands.md", "deadline_property", "a key of the page's rule; see `walkthroughs`"),
+    ("docs/device-commands.md", "%g-firmware", "a second bridge; see `walkthroughs`"),
+    ("docs/bridges.md", "last_value_only", "a second bridge; see `walkthroughs`"),
+    ("docs/monitoring.md", "[presence]", "only the gateway publishes on its topics; see `walkthroughs`"),
     ("docs/unpacker.md", "", "the files of an unpacker, not of a site"),
     ("docs/cluster.md", "spread", "they need the clusters of the campaign `clusters`"),
     ("docs/central-brokers.md", "stomps://", "Mosquitto has no STOMP; see `interop/upstream/peers`"),

@@ -160,6 +160,29 @@ fn check_warns_of_in_filters_whose_copies_the_bridge_cannot_tell_apart() {
 }
 
 #[test]
+fn check_warns_if_a_bridge_sends_back_what_another_fetches_from_the_same_address() {
+    let bridge = |name, port| {
+        format!("[[bridge]]\nname = '{name}'\nurl = 'mqtt://127.0.0.1:{port}'\nclient_id = '{name}'")
+    };
+    for (port, exclude, warns) in [(3, "debug/#", true), (3, "+/firmware/#", false), (4, "debug/#", false)] {
+        let first = format!("{}\nexclude = ['{exclude}']\nout = [{{ filter = '#' }}]", bridge("a", 3));
+        let warnings =
+            warnings(&format!("{first}\n{}\nin = [{{ filter = '+/firmware/#' }}]", bridge("b", port)));
+        assert_eq!(warnings.contains("sends back"), warns, "{warnings}");
+    }
+}
+
+#[test]
+fn check_warns_of_a_rule_that_forwards_the_presence_without_a_prefix() {
+    let bridge = "[presence]\n[[bridge]]\nname = 'b'\nurl = 'mqtt://127.0.0.1:3'\nclient_id = 'b'";
+    for (prefix, warns) in [("", true), ("site-7/", false)] {
+        let warnings =
+            warnings(&format!("{bridge}\nout = [{{ filter = '$online/#', remote_prefix = '{prefix}' }}]"));
+        assert_eq!(warnings.contains("with [presence] rejects"), warns, "{warnings}");
+    }
+}
+
+#[test]
 fn check_names_the_users_whom_a_rule_with_their_name_skips() {
     let folder = folder_on_disk();
     let (users, acl) = (folder.path().join("users"), folder.path().join("acl"));

@@ -5,6 +5,7 @@
 //! 127.0.0.1. `walk.sh` runs the steps, and stands in for `sudo`, `apt` and `systemctl`.
 
 mod battery;
+mod control_room;
 mod how_to;
 mod site_changes;
 

@@ -38,6 +38,7 @@ pub fn bridge_session() -> LinkSessionConfig {
         live: None,
         keep_qos0: TopicFlagRules::new([(BRIDGE_FILTER, true)]),
         best_effort: None,
+        last_value_only: None,
         sends_ids: false,
         needs_unmetered: false,
         priority: None,

@@ -421,6 +421,7 @@ fn link(name: &str, filters: &[&str]) -> LinkSessionConfig {
         live: None,
         keep_qos0: None,
         best_effort: None,
+        last_value_only: None,
         sends_ids: false,
         needs_unmetered: false,
     }

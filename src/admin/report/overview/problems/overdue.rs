@@ -1,12 +1,12 @@
-//! The problem of expected devices that have not published in time.
+//! Problems of watching devices: expected ones that have not published in time, and states that find no room.
 
 use tidegate_model::status::OverdueDevices;
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, some_of};
 
-use super::HeadlineRank::DevicesOverdue;
+use super::HeadlineRank::{DevicesOverdue, Listed};
 use super::{Diagnosis, argument};
-use crate::report::overview::Severity::Warn;
+use crate::report::overview::Severity::{Info, Warn};
 
 const CODE: &str = "devices_overdue";
 
@@ -31,4 +31,16 @@ pub(super) fn describe(overdue: &OverdueDevices, now: u64) -> Diagnosis {
             .button("Show clients", "devices", "")
     };
     diagnosis.count(overdue.count).since(now.saturating_sub(overdue.longest_ms))
+}
+
+/// Describes `count` connected clients that have no state of `[presence]`.
+pub(super) fn describe_waiting_states(count: u64) -> Diagnosis {
+    let headline =
+        format!("{} for room", counted(count, "state of [presence] waits", "states of [presence] wait"));
+    Diagnosis::new("presence_waiting", Info, Listed, headline)
+        .cause("States need room on the disk, and take at most a quarter of each limit on retained messages.")
+        .remedy(
+            "Narrow presence.client, or raise limits.retained_messages_max and limits.retained_memory_max.",
+        )
+        .count(count)
 }

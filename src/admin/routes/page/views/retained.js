@@ -33,7 +33,7 @@ export async function loadRetained({ params }) {
         ? h('ul', {}, retained.map(row))
         : alert(mistake ?? '') || note('No retained message matches.'),
       /^($|[#+])/.test(filter) && note('This filter leaves out topics that begin with $. For those, name the first level, as in ',
-        h('code', {}, '$SYS/#'), '.'),
+        h('code', {}, '$online/#'), ' or ', h('code', {}, '$SYS/#'), '.'),
       cursorPager(params, next)),
   ];
 }
