@@ -13,7 +13,8 @@ readonly RUST_MIN=1.90
 # The memory for one compiler. That of our largest crate takes 1.1 GB.
 readonly COMPILER_MIB=1200
 # What tests/run turns on in our crates. It only opens their insides to tests. cross/try takes it too, so no library is built twice.
-readonly TEST_FEATURES=(--workspace --features "simulation tidegate-broker/simulation tidegate-model/testing tidegate-access/testing")
+readonly TEST_FEATURES=(--workspace --features "simulation tidegate-broker/simulation tidegate-model/testing tidegate-access/testing"
+    --features "tidegate-mqtt/testing tidegate-stomp/testing")
 # Where the kernel is told which emulator runs which programs.
 readonly BINFMT=/proc/sys/fs/binfmt_misc
 

@@ -151,7 +151,7 @@ impl<L: Listener> Listener for CappedListener<L> {
 /// A byte stream with the bounds of one connection.
 #[derive(Debug)]
 pub(crate) struct GuardedStream<S> {
-    io: S,
+    pub(super) io: S,
     exchange_timeout: Duration,
     deadline: Pin<Box<Sleep>>,
     request_bytes: usize,

@@ -21,6 +21,7 @@ use tidegate_access::{AddressKey, AuthMethod, Login, LoginDenial};
 use tidegate_model::rejections::text::plain;
 use tracing::info;
 
+use super::actor::AUDIT;
 use super::authorize::{Authorizer, cookie, cookie_name, reject, with_address};
 use super::listener::HttpPeer;
 use super::sessions::{KEY_MILLIS, LoginEndReason, SESSION_MILLIS, WebUser, parse_secret, secret_to_hex};
@@ -114,7 +115,7 @@ async fn login(
         }
         _ => Err(reject(StatusCode::BAD_REQUEST, "what", "send either a key, or a user and a password")),
     }?;
-    info!("{} has logged in to the web UI", with_address(&who.name, peer.as_ref()));
+    info!(target: AUDIT, "{} has logged in to the web UI", with_address(&who.name, peer.as_ref()));
     let body = Json(json!({ "api": 1, "name": &*who.name, "rights": who.role }));
     authorizer.sessions().open(session_secret, who, authorizer.now());
     let cookie = set_cookie(&secret_to_hex(&session_secret), SESSION_MILLIS / 1000, &headers, peer.as_ref());
@@ -152,7 +153,7 @@ async fn by_password(
     match broker.check_login(login).await {
         Ok(identity) if identity.method == AuthMethod::Password => with_role(&operators().await?, &user)
             .ok_or_else(|| {
-                info!("{shown} has a valid password but may not use the web UI");
+                info!(target: AUDIT, "{shown} has a valid password but may not use the web UI");
                 let error = "this user may not use the web UI: list it in admin.operators or admin.viewers";
                 reject(StatusCode::FORBIDDEN, "no_rights", error)
             }),
@@ -169,7 +170,7 @@ async fn by_password(
             // field.
             let is_known = operators().await?.password_hash(&user).is_some();
             let shown = if is_known { shown } else { with_address("somebody", peer) };
-            info!("{shown} could not log in to the web UI: unknown user or wrong password");
+            info!(target: AUDIT, "{shown} could not log in to the web UI: unknown user or wrong password");
             Err(reject(StatusCode::UNAUTHORIZED, "bad_login", "unknown user or wrong password"))
         }
     }
@@ -207,7 +208,7 @@ fn key_of(peer: &HttpPeer) -> AddressKey {
 async fn logout(State(authorizer): State<Authorizer>, from: RemotePeer, headers: HeaderMap) -> Response {
     let peer = from.map(|Extension(ConnectInfo(peer))| peer);
     if let Some(who) = authorizer.authenticated_user(&headers).await {
-        info!("{} has logged out of the web UI", with_address(&who.name, peer.as_ref()));
+        info!(target: AUDIT, "{} has logged out of the web UI", with_address(&who.name, peer.as_ref()));
     }
     if let Some(secret) = cookie(&headers) {
         authorizer.sessions().close(&secret, LoginEndReason::Logout);

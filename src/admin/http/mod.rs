@@ -4,6 +4,7 @@
 //! exchange. On the TCP address a request then passes `host` and `authorize`. The Unix socket is protected by
 //! its file mode alone. On both, `input` rejects what a route that changes something would ignore.
 
+pub mod actor;
 pub(crate) mod authorize;
 pub(crate) mod chunks;
 pub(crate) mod guard;

@@ -115,13 +115,15 @@ pub struct LinkHistory {
     pub measured_s: u64,
 }
 
-/// A time without a connection to the central broker. One that ends at a standby lasts until the failback.
+/// A time without a connection to the central broker. After a failover it lasts until the primary responds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Outage {
     /// When the outage began, in milliseconds since 1970.
     pub since: u64,
     /// The length of the outage so far.
     pub duration_ms: u64,
+    /// The time from its end until the failback, so far. 0 without a failover.
+    pub failback_wait_ms: u64,
     /// Whether the outage still lasts.
     pub ongoing: bool,
     /// The last error during the outage.

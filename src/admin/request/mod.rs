@@ -61,7 +61,7 @@ pub enum Request {
     /// Returns how the owner of this client's session has logged in. `None`: it has no session.
     Identity(String, oneshot::Sender<Option<Identity>>),
     /// Reads files again. One that is refused stays as it was, and the error says which were applied.
-    Reload(ReloadScope, ReplySender<ReloadReport>),
+    Reload(ReloadScope, String, ReplySender<ReloadReport>),
 }
 
 /// A request for a snapshot.
@@ -271,14 +271,16 @@ impl Requester {
         Ok(self.call(Request::Operators).await?)
     }
 
-    /// Reloads the configuration, as `tidegate reload` does.
-    pub(crate) async fn reload(&self) -> Result<ReloadReport, RequestError> {
-        self.call(|reply| Request::Reload(ReloadScope::All, reply)).await?
+    /// Reloads the configuration, as `tidegate reload` does. The log says that it was `by` this actor.
+    pub(crate) async fn reload(&self, by: String) -> Result<ReloadReport, RequestError> {
+        self.call(|reply| Request::Reload(ReloadScope::All, by, reply)).await?
     }
 
     /// Applies the password files, and no other file.
     pub(crate) async fn reload_users(&self) -> Result<(), RequestError> {
-        self.call(|reply| Request::Reload(ReloadScope::Users, reply)).await?.map(drop)
+        self.call(|reply| Request::Reload(ReloadScope::Users, "the web UI".to_owned(), reply))
+            .await?
+            .map(drop)
     }
 }
 
@@ -291,7 +293,7 @@ mod tests {
         let (broker, mut requests) = request_channel();
         for _ in 0..100 {
             let broker = broker.clone();
-            tokio::spawn(async move { broker.reload().await });
+            tokio::spawn(async move { broker.reload(String::new()).await });
         }
         let mut waiting = Vec::new();
         while waiting.len() < RequestKind::Reload.slots() {

@@ -5,15 +5,11 @@ use axum::http::StatusCode;
 use axum::response::Result;
 use tidegate_access::Rights;
 use tidegate_access::explain::in_short;
-use tidegate_model::bridge::BRIDGE_PREFIX;
 use tidegate_model::rejections::text::plain;
-use tidegate_model::status::without_queue_prefix;
-use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::status::{QueueKind, QueueName};
 
-use super::queues::call;
 use crate::http::authorize::{PasswordUser, reject};
-use crate::request::queues::{QueueLine, QueueRequest, QueueResponse};
-use crate::request::{NoReply, RequestError, Requester};
+use crate::request::Requester;
 
 /// The length at which a name is truncated in an error.
 const NAME_BYTES_MAX: usize = 200;
@@ -44,28 +40,11 @@ pub(super) async fn check_topics(broker: &Requester, user: &PasswordUser, topics
 pub(super) async fn check_queue(
     broker: &Requester,
     user: &PasswordUser,
-    queue: &str,
+    queue: &QueueName,
     topics: &[&str],
 ) -> Result<()> {
-    if !queue.starts_with(BRIDGE_PREFIX) {
-        let QueueResponse::Queues(queues) = call(broker, QueueRequest::Queues, "").await? else {
-            return Err(RequestError::from(NoReply::Timeout).into());
-        };
-        let exists = queues.iter().any(|one| one.name == queue);
-        let label = without_queue_prefix(queue).filter(|_| !exists).unwrap_or(queue);
-        check_topics(broker, user, &[format!("{QUEUE_PREFIX}{label}").as_str()]).await?;
-        if !may_be_a_bridge(&queues, queue) {
-            return Ok(());
-        }
+    match QueueName::split(queue) {
+        (QueueKind::Bridge, _) => check_topics(broker, user, topics).await,
+        (_, label) => check_topics(broker, user, &[&QueueName::named(label)]).await,
     }
-    check_topics(broker, user, topics).await
-}
-
-/// Whether `name` may refer to a bridge's queue, which the broker also finds without the prefix `$bridge/`.
-fn may_be_a_bridge(queues: &[QueueLine], name: &str) -> bool {
-    fn bridge(name: &str) -> Option<&str> {
-        name.split([':', '/']).next()
-    }
-    let mut bridges = queues.iter().filter_map(|queue| queue.of_bridge());
-    bridges.any(|one| bridge(one) == bridge(name))
 }

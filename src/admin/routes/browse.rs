@@ -17,10 +17,11 @@ use serde_json::{Value, json};
 use tidegate_model::SharedSort;
 use tidegate_model::message::dead_letter::{COUNT, DETAIL, ORIGIN, REASON};
 use tidegate_model::rejections::text::plain;
+use tidegate_model::status::QueueName;
 
 use super::cursor::QueueCursor;
 use super::no_response;
-use super::queues::{QueueName, call};
+use super::queues::{QueueInPath, call};
 use super::queues_page::unknown;
 use crate::http::authorize::reject;
 use crate::request::conditions::{MessageConditions, MessageFilter};
@@ -60,7 +61,7 @@ struct MessageQuery {
 
 async fn messages(
     State(broker): State<Requester>,
-    QueueName { meant: name, .. }: QueueName,
+    QueueInPath { meant: name, .. }: QueueInPath,
     Query(query): Query<MessageQuery>,
     Query(conditions): Query<MessageConditions>,
 ) -> Result<Json<Value>> {
@@ -73,10 +74,12 @@ async fn messages(
 }
 
 /// Responds with the first `limit` messages of the queue.
-async fn head(broker: &Requester, name: String, limit: usize) -> Result<Json<Value>> {
+async fn head(broker: &Requester, name: QueueName, limit: usize) -> Result<Json<Value>> {
     for _ in 0..POLLS_MAX {
         let response = call(broker, QueueRequest::Peek(name.clone(), limit), "").await?;
-        let QueueResponse::Messages(found, left) = response else { return Err(unknown(&name).into()) };
+        let QueueResponse::Messages(found, left) = response else {
+            return Err(unknown(name.in_lists()).into());
+        };
         if !found.is_empty() || left == 0 {
             let found: Vec<Value> = found.iter().map(message).collect();
             return Ok(Json(json!({ "api": 1, "messages": found, "waiting": left })));
@@ -90,7 +93,7 @@ async fn head(broker: &Requester, name: String, limit: usize) -> Result<Json<Val
 /// The matching messages from a position on. A page may be short although it has a `next`.
 async fn page(
     broker: &Requester,
-    name: String,
+    name: QueueName,
     filter: MessageFilter,
     from: u64,
     limit: usize,
@@ -134,7 +137,7 @@ fn message(one: &PeekedMessage) -> Value {
 
 async fn groups(
     State(broker): State<Requester>,
-    QueueName { meant: name, .. }: QueueName,
+    QueueInPath { meant: name, .. }: QueueInPath,
 ) -> Result<Json<GroupsEnvelope>, RequestError> {
     let mut cursor = QueueCursor::new(name, MessageFilter::default(), false, 0);
     let began = Instant::now();

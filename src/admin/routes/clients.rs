@@ -13,7 +13,7 @@ use tidegate_model::rejections::text::plain;
 use tidegate_model::text::messages;
 use tracing::info;
 
-use crate::http::authorize::{self, Actor};
+use crate::http::actor::{AUDIT, Actor};
 use crate::request::clients::{
     ClientEnvelope, ClientListQuery, ClientRequest, ClientResponse, VisibleUserNames,
 };
@@ -79,11 +79,7 @@ async fn client(
     call(&broker, ClientRequest::Client(name, names.user_names(role))).await
 }
 
-async fn disconnect(
-    State(broker): Source,
-    Path(name): Path<String>,
-    by: Option<Extension<Actor>>,
-) -> ClientResult {
+async fn disconnect(State(broker): Source, Path(name): Path<String>, Actor(by): Actor) -> ClientResult {
     change(&broker, ClientRequest::Disconnect(name), by).await
 }
 
@@ -91,20 +87,19 @@ async fn end(
     State(broker): Source,
     Path(name): Path<String>,
     Query(ClientQuery { seen }): Query<ClientQuery>,
-    by: Option<Extension<Actor>>,
+    Actor(by): Actor,
 ) -> ClientResult {
     change(&broker, ClientRequest::End(name, seen), by).await
 }
 
 /// Sends a request that changes something, and logs who did it.
-async fn change(broker: &Requester, request: ClientRequest, by: Option<Extension<Actor>>) -> ClientResult {
+async fn change(broker: &Requester, request: ClientRequest, by: String) -> ClientResult {
     let envelope = call(broker, request.clone()).await?;
     let shown = |name: &str| plain(name, NAME_BYTES_MAX);
-    let by = authorize::name(by);
     match (&request, &envelope.answer) {
-        (ClientRequest::Disconnect(name), _) => info!("{by} has disconnected {}", shown(name)),
+        (ClientRequest::Disconnect(name), _) => info!(target: AUDIT, "{by} has disconnected {}", shown(name)),
         (ClientRequest::End(name, _), ClientResponse::Ended(count)) => {
-            info!("{by} has deleted the session of {} and {}", shown(name), messages(*count));
+            info!(target: AUDIT, "{by} has deleted the session of {} and {}", shown(name), messages(*count));
         }
         _ => {}
     }

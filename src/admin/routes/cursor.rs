@@ -1,6 +1,7 @@
 //! Reads the messages of a queue a part at a time, without removing them.
 
 use std::time::Duration;
+use tidegate_model::status::QueueName;
 
 use super::queues::call;
 use crate::request::conditions::MessageFilter;
@@ -20,7 +21,7 @@ pub(super) struct QueueCursor {
 
 impl QueueCursor {
     /// Starts at the position `from`; 0 is the head. With `whole` the messages come with their payloads.
-    pub(crate) fn new(queue: String, filter: MessageFilter, whole: bool, from: u64) -> Self {
+    pub(crate) fn new(queue: QueueName, filter: MessageFilter, whole: bool, from: u64) -> Self {
         let action = QueueAction::Show { whole };
         Self { search: QueueSearch { from, ..QueueSearch::new(queue, filter, action) }, missing: None }
     }

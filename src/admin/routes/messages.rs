@@ -24,7 +24,8 @@ use tracing::info;
 
 use super::{acl, no_response};
 use crate::Status;
-use crate::http::authorize::{Actor, PasswordUser, name, reject};
+use crate::http::actor::{AUDIT, Actor};
+use crate::http::authorize::{PasswordUser, reject};
 use crate::request::messages::{
     MessageRequest, PublishBody, RetainedCount, RetainedDeleted, RetainedPage, RetainedQuery, RetainedResend,
 };
@@ -78,14 +79,14 @@ async fn retained(
 
 async fn publish(
     State(routes): State<MessageRoutes>,
-    by: Option<Extension<Actor>>,
+    Actor(by): Actor,
     user: Option<Extension<PasswordUser>>,
     Json(body): Json<PublishBody>,
 ) -> Result<Json<Value>> {
     let topic = plain(&body.topic, NAME_BYTES_MAX);
     let bytes = body.text.len();
     let outcome = routes.publish(vec![body], user).await?;
-    info!("{} has published a message of {bytes} bytes to {topic}", name(by));
+    info!(target: AUDIT, "{by} has published a message of {bytes} bytes to {topic}");
     Ok(Json(json!({ "api": 1, "subscribed": outcome == PublishOutcome::Accepted })))
 }
 
@@ -97,7 +98,7 @@ struct TopicQuery {
 async fn delete_retained(
     State(routes): State<MessageRoutes>,
     Query(TopicQuery { topic }): Query<TopicQuery>,
-    by: Option<Extension<Actor>>,
+    Actor(by): Actor,
     user: Option<Extension<PasswordUser>>,
 ) -> Result<Json<Value>> {
     let shown = plain(&topic, NAME_BYTES_MAX);
@@ -107,7 +108,7 @@ async fn delete_retained(
         return Err(reject(StatusCode::NOT_FOUND, "not_retained", error).into());
     }
     routes.publish(vec![deletion(topic)], user).await?;
-    info!("{} has deleted the retained message of {shown}", name(by));
+    info!(target: AUDIT, "{by} has deleted the retained message of {shown}");
     Ok(Json(json!({ "api": 1 })))
 }
 
@@ -136,7 +137,7 @@ async fn count_matching(
 async fn delete_matching(
     State(routes): State<MessageRoutes>,
     Query(MatchingQuery { filter, after }): Query<MatchingQuery>,
-    by: Option<Extension<Actor>>,
+    Actor(by): Actor,
     user: Option<Extension<PasswordUser>>,
 ) -> Result<Json<RetainedDeleted>> {
     let shown = plain(&filter, NAME_BYTES_MAX);
@@ -161,8 +162,8 @@ async fn delete_matching(
     if deleted > 0 {
         routes.publish(deletions, user).await?;
         info!(
-            "{} has deleted {} of {shown}",
-            name(by),
+            target: AUDIT, "{} has deleted {} of {shown}",
+            by,
             counted(deleted, "retained message", "retained messages")
         );
     }
@@ -182,7 +183,7 @@ struct ResendQuery {
 async fn resend_retained(
     State(routes): State<MessageRoutes>,
     Query(ResendQuery { bridge }): Query<ResendQuery>,
-    by: Option<Extension<Actor>>,
+    Actor(by): Actor,
 ) -> Result<Json<RetainedResend>> {
     let request = |reply| Request::Message(MessageRequest::ResendRetained(bridge.clone(), reply));
     let bridges = routes.broker.call(request).await.map_err(no_response)?;
@@ -194,7 +195,7 @@ async fn resend_retained(
         );
         return Err(reject(StatusCode::NOT_FOUND, "unknown_bridge", error).into());
     }
-    info!("{} has asked to resend the retained messages of {}", name(by), bridges.join(", "));
+    info!(target: AUDIT, "{by} has asked to resend the retained messages of {}", bridges.join(", "));
     Ok(Json(RetainedResend { api: 1, bridges }))
 }
 

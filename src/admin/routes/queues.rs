@@ -13,58 +13,63 @@ mod job_log;
 use axum::extract::{FromRequestParts, Path, Query, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Response, Result};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::json;
 use tidegate_model::rejections::text::plain;
+use tidegate_model::status::QueueName;
 use tidegate_model::text::messages;
 use tracing::info;
 
-use crate::report::overview::without_queue_prefix;
+use crate::http::actor::{AUDIT, Actor};
 use crate::request::conditions::MessageConditions;
-use crate::request::queues::{PEEK_COUNT, QueueAction, QueueRequest, QueueResponse, QueueSearch, meant_name};
+use crate::request::queues::{PEEK_COUNT, QueueAction, QueueLine, QueueRequest, QueueResponse, QueueSearch};
 use crate::request::{NoReply, Request, RequestError, Requester};
 pub(super) use job_log::JobLog;
 
 /// The length at which a name is truncated in the log.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Who has made a change on the Unix socket, for the log.
-const TERMINAL: &str = "the terminal";
-
 type Source = State<Requester>;
 type Jobs = Extension<JobLog>;
 
 /// The queue that the path of a request names.
-pub(super) struct QueueName {
+pub(super) struct QueueInPath {
     /// The name as the request has it.
     pub(super) typed: String,
-    /// The name that the broker knows the queue by.
-    pub(super) meant: String,
+    pub(super) meant: QueueName,
 }
 
-impl FromRequestParts<Requester> for QueueName {
+impl FromRequestParts<Requester> for QueueInPath {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, broker: &Requester) -> Result<Self, Response> {
         let path = Path::<String>::from_request_parts(parts, broker).await;
         let Path(typed) = path.map_err(IntoResponse::into_response)?;
-        let meant = resolve(broker, &typed).await.map_err(IntoResponse::into_response)?;
+        let meant = resolve(broker, &typed, None).await.map_err(IntoResponse::into_response)?;
         Ok(Self { typed, meant })
     }
 }
 
-/// The [name that is meant](meant_name) by `typed`.
-pub(super) async fn resolve(broker: &Requester, typed: &str) -> Result<String, RequestError> {
-    if without_queue_prefix(typed).is_none() {
-        return Ok(typed.to_owned());
+/// The queue that is meant by `typed`. With `from`, it is the target of a move out of that queue.
+pub(super) async fn resolve(
+    broker: &Requester,
+    typed: &str,
+    from: Option<&QueueName>,
+) -> Result<QueueName, RequestError> {
+    if QueueName::is_full(typed) {
+        return Ok(typed.into());
     }
-    match call(broker, QueueRequest::Queues, "").await? {
-        QueueResponse::Queues(queues) => Ok(meant_name(typed, &queues).to_owned()),
-        _ => Err(NoReply::Timeout.into()),
-    }
+    let QueueResponse::Queues(lines) = call(broker, QueueRequest::Queues, "").await? else {
+        return Err(NoReply::Timeout.into());
+    };
+    let queues = lines.iter().map(QueueLine::key);
+    Ok(match from {
+        Some(from) => QueueName::resolve_target(typed, from, queues),
+        None => QueueName::resolve(typed, queues),
+    })
 }
 
 /// Sends a request. If it changes something, that is logged as done `by` this user. The steps of a purge or a
@@ -76,13 +81,13 @@ pub(super) async fn call(
 ) -> Result<QueueResponse, RequestError> {
     let response = broker.call(|reply| Request::Queue(request.clone(), reply)).await??;
     if let Some(change) = audit_text(&request, &response) {
-        info!("{by} has {change}");
+        info!(target: AUDIT, "{by} has {change}");
     }
     Ok(response)
 }
 
-async fn respond(broker: &Requester, request: QueueRequest) -> Response {
-    call(broker, request, TERMINAL).await.map(Json).into_response()
+async fn respond(broker: &Requester, request: QueueRequest, by: &str) -> Response {
+    call(broker, request, by).await.map(Json).into_response()
 }
 
 /// What was done, for the log; `None`: nothing.
@@ -93,7 +98,7 @@ fn audit_text(request: &QueueRequest, response: &QueueResponse) -> Option<String
             Some(format!("imported {} into {}", messages(*count), shown(queue)))
         }
         (QueueRequest::Delete(queue), QueueResponse::Progress(count, _)) => {
-            Some(format!("deleted the queue {} with {}", shown(queue), messages(*count)))
+            Some(format!("deleted {} with {}", shown(queue), messages(*count)))
         }
         (QueueRequest::Retry(bridge), QueueResponse::Done) => {
             Some(format!("requested a reconnect of the bridge {}", shown(bridge)))
@@ -143,7 +148,7 @@ struct Xid {
 
 pub(crate) fn router(broker: Requester) -> Router {
     Router::new()
-        .route("/queues", get(async |State(broker): Source| respond(&broker, QueueRequest::Queues).await))
+        .route("/queues", get(async |State(broker): Source| respond(&broker, QueueRequest::Queues, "").await))
         .route("/queues/peek", get(peek))
         .route("/queues/delete", post(delete))
         .route("/queues/matching/search", get(search))
@@ -153,7 +158,7 @@ pub(crate) fn router(broker: Requester) -> Router {
         .route("/queues/retry", post(retry))
         .route(
             "/transactions",
-            get(async |State(broker): Source| respond(&broker, QueueRequest::Transactions).await),
+            get(async |State(broker): Source| respond(&broker, QueueRequest::Transactions, "").await),
         )
         .route("/transactions/commit", post(commit))
         .route("/transactions/rollback", post(rollback))
@@ -161,68 +166,92 @@ pub(crate) fn router(broker: Requester) -> Router {
         .with_state(broker)
 }
 
-async fn peek(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
-    respond(&broker, QueueRequest::Peek(query.queue, query.count.unwrap_or(PEEK_COUNT))).await
+async fn peek(State(broker): Source, Query(query): Query<QueueQuery>) -> Result<Response> {
+    let queue = resolve(&broker, &query.queue, None).await?;
+    Ok(respond(&broker, QueueRequest::Peek(queue, query.count.unwrap_or(PEEK_COUNT)), "").await)
 }
 
-async fn search(State(broker): Source, Extension(jobs): Jobs, Query(query): Query<QueueQuery>) -> Response {
+async fn search(
+    State(broker): Source,
+    Extension(jobs): Jobs,
+    Query(query): Query<QueueQuery>,
+) -> Result<Response> {
     let whole = query.whole.unwrap_or(false);
-    filtered(&broker, &jobs, query, QueueAction::Show { whole }).await
+    filtered(&broker, &jobs, query, QueueAction::Show { whole }, "").await
 }
 
-async fn count(State(broker): Source, Extension(jobs): Jobs, Query(query): Query<QueueQuery>) -> Response {
-    filtered(&broker, &jobs, query, QueueAction::Count).await
+async fn count(
+    State(broker): Source,
+    Extension(jobs): Jobs,
+    Query(query): Query<QueueQuery>,
+) -> Result<Response> {
+    filtered(&broker, &jobs, query, QueueAction::Count, "").await
 }
 
 async fn purge_matching(
     State(broker): Source,
+    Actor(by): Actor,
     Extension(jobs): Jobs,
     Query(query): Query<QueueQuery>,
-) -> Response {
-    filtered(&broker, &jobs, query, QueueAction::Purge).await
+) -> Result<Response> {
+    filtered(&broker, &jobs, query, QueueAction::Purge, &by).await
 }
 
 async fn move_matching(
     State(broker): Source,
+    Actor(by): Actor,
     Extension(jobs): Jobs,
     Query(query): Query<QueueQuery>,
-) -> Response {
-    let to = query.to.clone();
-    filtered(&broker, &jobs, query, QueueAction::Move(to)).await
+) -> Result<Response> {
+    filtered(&broker, &jobs, query, QueueAction::Move(None), &by).await
 }
 
-/// Handles one part of the matching messages.
-async fn filtered(broker: &Requester, jobs: &JobLog, query: QueueQuery, action: QueueAction) -> Response {
+/// Handles one part of the matching messages. A move gets its target from the query.
+async fn filtered(
+    broker: &Requester,
+    jobs: &JobLog,
+    query: QueueQuery,
+    mut action: QueueAction,
+    by: &str,
+) -> Result<Response> {
     let conditions = query.conditions();
     let parsed = if action.is_change() { conditions.parse_for_change() } else { conditions.parse() };
     let filter = match parsed {
         Ok(filter) => filter,
         Err(error) => {
             let body = json!({ "error": error.to_string(), "character": error.position() });
-            return (StatusCode::BAD_REQUEST, Json(body)).into_response();
+            return Err((StatusCode::BAD_REQUEST, Json(body)).into());
         }
     };
 
+    let queue = resolve(broker, &query.queue, None).await?;
+    if let (QueueAction::Move(target), Some(to)) = (&mut action, &query.to) {
+        *target = Some(resolve(broker, to, Some(&queue)).await?);
+    }
     let count = query.count.unwrap_or(if action.is_change() { usize::MAX } else { PEEK_COUNT });
     let from = query.from.unwrap_or(0);
     let end = query.end.unwrap_or(0);
-    let search =
-        QueueSearch { queue: query.queue, filter, action, count, from, end, snapshot: query.snapshot };
-    jobs.step(broker, QueueRequest::Search(Box::new(search)), TERMINAL).await.map(Json).into_response()
+    let search = QueueSearch { queue, filter, action, count, from, end, snapshot: query.snapshot };
+    Ok(Json(jobs.step(broker, QueueRequest::Search(Box::new(search)), by).await?).into_response())
 }
 
-async fn delete(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
-    respond(&broker, QueueRequest::Delete(query.queue)).await
+async fn delete(
+    State(broker): Source,
+    Actor(by): Actor,
+    Query(query): Query<QueueQuery>,
+) -> Result<Response> {
+    let queue = resolve(&broker, &query.queue, None).await?;
+    Ok(respond(&broker, QueueRequest::Delete(queue), &by).await)
 }
 
-async fn retry(State(broker): Source, Query(query): Query<QueueQuery>) -> Response {
-    respond(&broker, QueueRequest::Retry(query.queue)).await
+async fn retry(State(broker): Source, Actor(by): Actor, Query(query): Query<QueueQuery>) -> Response {
+    respond(&broker, QueueRequest::Retry(query.queue), &by).await
 }
 
-async fn commit(State(broker): Source, Query(query): Query<Xid>) -> Response {
-    respond(&broker, QueueRequest::Decide(query.xid, true)).await
+async fn commit(State(broker): Source, Actor(by): Actor, Query(query): Query<Xid>) -> Response {
+    respond(&broker, QueueRequest::Decide(query.xid, true), &by).await
 }
 
-async fn rollback(State(broker): Source, Query(query): Query<Xid>) -> Response {
-    respond(&broker, QueueRequest::Decide(query.xid, false)).await
+async fn rollback(State(broker): Source, Actor(by): Actor, Query(query): Query<Xid>) -> Response {
+    respond(&broker, QueueRequest::Decide(query.xid, false), &by).await
 }

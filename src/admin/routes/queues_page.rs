@@ -1,4 +1,4 @@
-//! Queues and bridges for the web UI, below `/api/v1/`: `queues`, `queues/NAME`,
+//! Queues and bridges for the web UI, below `/api/v1/`: `queues`, `queues/NAME`, `queues/NAME/count`,
 //! `POST queues/NAME/move`, `POST queues/NAME/purge`, `POST links/NAME/retry` and
 //! `POST bridges/NAME/grant?bytes=`.
 //!
@@ -8,25 +8,29 @@
 
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response, Result};
+use axum::response::{Response, Result};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_bridge::config::budget::BUDGET_BYTES;
-use tidegate_model::bridge::queue_names::{UNMATCHED_SUFFIX, queues_named};
+use tidegate_model::bridge::queue_names::UNMATCHED_SUFFIX;
 use tidegate_model::rejections::text::plain;
+use tidegate_model::status::QueueName;
 use tidegate_model::text;
 use tidegate_model::text::units::Volume;
 
-use super::queues::{JobLog, QueueName, call, resolve};
+use super::queues::{JobLog, QueueInPath, call, resolve};
 use super::{acl, no_response};
-use crate::http::authorize::{Actor, PasswordUser, name, reject};
+use crate::http::actor::Actor;
+use crate::http::authorize::{PasswordUser, reject};
 use crate::report::overview::{QueueKind, QueueView};
+use crate::request::conditions::MessageFilter;
 use crate::request::queues::{
-    GrantResponse, QueueListQuery, QueueRequest, QueueResponse, QueueSelection, SelectedQueues,
+    GrantResponse, QueueAction, QueueListQuery, QueueRequest, QueueResponse, QueueSearch, QueueSelection,
+    SearchStepResult, SelectedQueues,
 };
-use crate::request::{RequestError, Requester};
+use crate::request::{NoReply, RequestError, Requester};
 
 /// The default of `limit`.
 const LIST_DEFAULT: usize = 100;
@@ -34,6 +38,7 @@ const LIST_DEFAULT: usize = 100;
 const LIST_MAX: usize = 1000;
 /// The length at which a name is truncated in the log.
 const NAME_BYTES_MAX: usize = 64;
+const UNEXPECTED: &str = "unexpected response from the broker";
 
 /// The routes that viewers may call.
 pub(crate) fn viewer_routes(broker: Requester) -> Router {
@@ -46,6 +51,7 @@ pub(crate) fn viewer_routes(broker: Requester) -> Router {
 /// The routes that operators may call.
 pub(crate) fn operator_routes(broker: Requester) -> Router {
     Router::new()
+        .route("/api/v1/queues/{name}/count", get(count))
         .route("/api/v1/queues/{name}/move", post(move_messages))
         .route("/api/v1/queues/{name}/purge", post(purge))
         .route("/api/v1/links/{name}/retry", post(retry))
@@ -83,16 +89,16 @@ async fn queues(State(broker): State<Requester>, Query(query): Query<QueueListQu
 
 async fn queue(
     State(broker): State<Requester>,
-    QueueName { meant: name, .. }: QueueName,
+    QueueInPath { meant: name, .. }: QueueInPath,
 ) -> Result<Json<Value>> {
     // Reject a request for the totals of `:unmatched`: they would include the messages that do have a rule.
-    if QueueKind::parse(&name).0 == QueueKind::Bridge && name.ends_with(UNMATCHED_SUFFIX) {
+    if name.kind() == QueueKind::Bridge && name.ends_with(UNMATCHED_SUFFIX) {
         let error = "the messages of a removed rule have no totals here; request /messages below this path";
         return Err(reject(StatusCode::NOT_FOUND, "unknown_queue", error).into());
     }
     let (now, found) = select(&broker, QueueSelection::Named(name.clone())).await?;
     let sum = |sum: QueueView, queue: QueueView| QueueView {
-        name: name.clone(),
+        name: name.in_lists().to_owned(),
         messages: sum.messages + queue.messages,
         bytes: sum.bytes + queue.bytes,
         oldest_ms: sum.oldest_ms.max(queue.oldest_ms),
@@ -101,8 +107,8 @@ async fn queue(
         dropped: sum.dropped + queue.dropped,
         ..sum
     };
-    let queue = queues_named(&name, found.queues, |queue| &queue.name).into_iter().reduce(sum);
-    Ok(Json(json!({ "api": 1, "now": now, "queue": queue.ok_or_else(|| unknown(&name))? })))
+    let queue = found.queues.into_iter().reduce(sum);
+    Ok(Json(json!({ "api": 1, "now": now, "queue": queue.ok_or_else(|| unknown(name.in_lists()))? })))
 }
 
 pub(super) fn unknown(name: &str) -> Response {
@@ -118,14 +124,15 @@ struct ChangeBody {
     name: Option<String>,
     /// The number of messages that the user saw. The request fails if more wait now.
     seen: Option<u64>,
+    /// The snapshot of a count. A purge then leaves the messages that have arrived since.
+    snapshot: Option<String>,
 }
 
 /// Fails if more messages wait than the user has seen.
-async fn check_seen(broker: &Requester, name: &str, seen: Option<u64>) -> Result<()> {
+async fn check_seen(broker: &Requester, name: &QueueName, seen: Option<u64>) -> Result<()> {
     let Some(seen) = seen else { return Ok(()) };
-    let (_, found) = select(broker, QueueSelection::Named(name.to_owned())).await?;
-    let waiting =
-        queues_named(name, found.queues, |queue| &queue.name).iter().map(|queue| queue.messages).sum();
+    let (_, found) = select(broker, QueueSelection::Named(name.clone())).await?;
+    let waiting = found.queues.iter().map(|queue| queue.messages).sum();
     let error = format!("the queue now holds {}: check again", text::messages(waiting));
     if waiting > seen { Err(reject(StatusCode::CONFLICT, "changed", error).into()) } else { Ok(()) }
 }
@@ -133,57 +140,73 @@ async fn check_seen(broker: &Requester, name: &str, seen: Option<u64>) -> Result
 async fn move_messages(
     State(broker): State<Requester>,
     Extension(jobs): Extension<JobLog>,
-    QueueName { meant: queue, .. }: QueueName,
-    by: Option<Extension<Actor>>,
+    QueueInPath { meant: queue, .. }: QueueInPath,
+    Actor(by): Actor,
     user: Option<Extension<PasswordUser>>,
     Json(body): Json<ChangeBody>,
-) -> Result<Response> {
+) -> Result<Json<Value>> {
     let to = match &body.to {
-        Some(typed) => Some(resolve(&broker, typed).await?),
+        Some(typed) => Some(resolve(&broker, typed, Some(&queue)).await?),
         None => None,
     };
     // Check the ACL with the target queue's name as the topic: the messages' own topics are not known here.
     if let (Some(Extension(user)), Some(to)) = (&user, &to) {
-        acl::check_queue(&broker, user, to, &[to.as_str()]).await?;
+        acl::check_queue(&broker, user, to, &[to]).await?;
     }
     check_seen(&broker, &queue, body.seen).await?;
+    let kind = to.as_ref().map(QueueName::kind);
     let request = QueueRequest::Move(queue, to, user.map(|Extension(PasswordUser(user))| user));
-    Ok(progress(jobs.step(&broker, request, &name(by)).await?, "moved"))
+    let (moved, left) = progress(&jobs.step(&broker, request, &by).await?).map_err(no_response)?;
+    Ok(Json(json!({ "api": 1, "moved": moved, "left": left, "to_kind": kind })))
+}
+
+/// The messages that a queue holds, and the snapshot that limits a purge to them.
+async fn count(
+    State(broker): State<Requester>,
+    QueueInPath { meant: queue, .. }: QueueInPath,
+) -> Result<Json<Value>> {
+    let search = QueueSearch::new(queue, MessageFilter::default(), QueueAction::Count);
+    match call(&broker, QueueRequest::Search(Box::new(search)), "").await? {
+        QueueResponse::Found(SearchStepResult { counted: Some(counted), .. }) => {
+            Ok(Json(json!({ "api": 1, "messages": counted.total, "snapshot": counted.snapshot })))
+        }
+        _ => Err(no_response(UNEXPECTED).into()),
+    }
 }
 
 async fn purge(
     State(broker): State<Requester>,
     Extension(jobs): Extension<JobLog>,
-    QueueName { typed, meant: queue }: QueueName,
-    by: Option<Extension<Actor>>,
+    QueueInPath { typed, meant: queue }: QueueInPath,
+    Actor(by): Actor,
     Json(body): Json<ChangeBody>,
-) -> Result<Response> {
+) -> Result<Json<Value>> {
     if body.name != Some(typed) {
         let error = "repeat the name of the queue to confirm: its messages are deleted permanently";
         return Err(reject(StatusCode::CONFLICT, "name", error).into());
     }
     check_seen(&broker, &queue, body.seen).await?;
-    let response = jobs.step(&broker, QueueRequest::Purge(queue.clone()), &name(by)).await?;
+    let request = QueueRequest::Purge(queue.clone(), body.snapshot);
+    let (deleted, left) = progress(&jobs.step(&broker, request, &by).await?).map_err(no_response)?;
+    let mut response = json!({ "api": 1, "deleted": deleted, "left": left });
 
     // Report how many messages remain for subscribers, so that the operator learns which could not be withdrawn.
-    if let QueueResponse::Progress(deleted, 0) = response
-        && QueueKind::parse(&queue).0.is_of_subscribers()
+    if left == 0
+        && queue.kind().is_of_subscribers()
         && let Ok(QueueResponse::Messages(_, remaining)) =
             call(&broker, QueueRequest::Peek(queue, 0), "").await
     {
-        return Ok(
-            Json(json!({ "api": 1, "deleted": deleted, "left": 0, "remaining": remaining })).into_response()
-        );
+        response["remaining"] = remaining.into();
     }
-    Ok(progress(response, "deleted"))
+    Ok(Json(response))
 }
 
 async fn retry(
     State(broker): State<Requester>,
     Path(bridge): Path<String>,
-    by: Option<Extension<Actor>>,
+    Actor(by): Actor,
 ) -> Result<Json<Value>> {
-    call(&broker, QueueRequest::Retry(bridge), &name(by)).await?;
+    call(&broker, QueueRequest::Retry(bridge), &by).await?;
     Ok(Json(json!({ "api": 1 })))
 }
 
@@ -196,7 +219,7 @@ async fn grant(
     State(broker): State<Requester>,
     Path(bridge): Path<String>,
     Query(GrantQuery { bytes }): Query<GrantQuery>,
-    by: Option<Extension<Actor>>,
+    Actor(by): Actor,
 ) -> Result<Json<GrantResponse>> {
     let most = Volume(*BUDGET_BYTES.end());
     let Some(Volume(bytes)) = bytes.and_then(|text| text.parse().ok()).filter(|it: &Volume| it.0 <= most.0)
@@ -204,30 +227,32 @@ async fn grant(
         let error = format!("`bytes` must be an amount with its unit, such as 5MB, and at most {most}");
         return Err(reject(StatusCode::BAD_REQUEST, "invalid_amount", error).into());
     };
-    match call(&broker, QueueRequest::Grant(bridge, bytes), &name(by)).await? {
+    match call(&broker, QueueRequest::Grant(bridge, bytes), &by).await? {
         QueueResponse::Granted(usage) => Ok(Json(GrantResponse { api: 1, usage })),
-        _ => Err(no_response("unexpected response from the broker").into()),
+        _ => Err(no_response(UNEXPECTED).into()),
     }
 }
 
-fn progress(response: QueueResponse, what: &str) -> Response {
-    match response {
-        QueueResponse::Progress(done, left) => {
-            Json(json!({ "api": 1, what: done, "left": left })).into_response()
-        }
-        _ => no_response("unexpected response from the broker"),
+/// The messages that a step has handled, and those that are left.
+fn progress(response: &QueueResponse) -> Result<(u64, u64), NoReply> {
+    if let QueueResponse::Progress(done, left) = *response {
+        Ok((done, left))
+    } else {
+        Err(NoReply::OutcomeUnknown)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use axum::response::IntoResponse;
+
     use super::*;
     use crate::request::request_channel;
 
     #[tokio::test]
     async fn a_queue_that_cannot_be_counted_is_not_purged() {
         let (broker, _) = request_channel();
-        let response = check_seen(&broker, "jobs", Some(3)).await.into_response();
+        let response = check_seen(&broker, &"jobs".into(), Some(3)).await.into_response();
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
     }
 }

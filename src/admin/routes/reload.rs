@@ -5,11 +5,10 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use axum::{Extension, Json, Router};
-use tracing::info;
+use axum::{Json, Router};
 
 use super::failure;
-use crate::http::authorize::{Actor, name};
+use crate::http::actor::Actor;
 use crate::request::{RequestError, Requester};
 
 /// The route on the socket.
@@ -22,9 +21,8 @@ pub(crate) fn operator_routes(broker: Requester) -> Router {
     Router::new().route("/api/v1/reload", post(reload)).with_state(broker)
 }
 
-async fn reload(State(broker): State<Requester>, by: Option<Extension<Actor>>) -> Response {
-    info!("{} has requested a reload", name(by));
-    match broker.reload().await {
+async fn reload(State(broker): State<Requester>, Actor(by): Actor) -> Response {
+    match broker.reload(by).await {
         Ok(report) => Json(report).into_response(),
         Err(error @ RequestError::NoReply(_)) => error.into_response(),
         Err(error) => failure(StatusCode::UNPROCESSABLE_ENTITY, error),

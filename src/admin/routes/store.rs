@@ -20,6 +20,8 @@ use tidegate_model::status::LossStatus;
 use tidegate_store::{BackupPasswords, StoreError, StoreTools, Verification};
 use tracing::info;
 
+use crate::http::actor::{AUDIT, Actor};
+
 /// The state of the running or last job on the store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StoreJob {
@@ -49,6 +51,7 @@ impl StoreRoutes {
     fn begin(
         &self,
         name: &str,
+        Actor(by): Actor,
         work: impl FnOnce(&StoreTools) -> Result<Value, StoreError> + Send + 'static,
     ) -> Response {
         let mut job = self.job();
@@ -59,7 +62,7 @@ impl StoreRoutes {
         *job = StoreJob { name: name.to_owned(), running: true, ..StoreJob::default() };
         let response = Json(job.clone()).into_response();
         drop(job);
-        info!("the terminal has started a store {name}");
+        info!(target: AUDIT, "{by} has started a store {name}");
         let routes = self.clone();
         tokio::task::spawn_blocking(move || {
             let done = work(&routes.tools);
@@ -95,16 +98,16 @@ async fn job(State(routes): State<StoreRoutes>) -> Json<StoreJob> {
     Json(routes.job().clone())
 }
 
-async fn verify(State(routes): State<StoreRoutes>) -> Response {
-    routes.begin("verify", |tools| tools.verify().map(|found| verification(&found)))
+async fn verify(State(routes): State<StoreRoutes>, by: Actor) -> Response {
+    routes.begin("verify", by, |tools| tools.verify().map(|found| verification(&found)))
 }
 
-async fn compact(State(routes): State<StoreRoutes>) -> Response {
-    routes.begin("compact", compact_in)
+async fn compact(State(routes): State<StoreRoutes>, by: Actor) -> Response {
+    routes.begin("compact", by, compact_in)
 }
 
-async fn acknowledge(State(routes): State<StoreRoutes>) -> Response {
-    routes.begin("loss acknowledgement", acknowledge_in)
+async fn acknowledge(State(routes): State<StoreRoutes>, by: Actor) -> Response {
+    routes.begin("loss acknowledgement", by, acknowledge_in)
 }
 
 #[derive(Deserialize)]
@@ -114,9 +117,9 @@ struct BackupQuery {
     folder: Option<String>,
 }
 
-async fn backup(State(routes): State<StoreRoutes>, Query(target): Query<BackupQuery>) -> Response {
+async fn backup(State(routes): State<StoreRoutes>, by: Actor, Query(target): Query<BackupQuery>) -> Response {
     let passwords = routes.passwords.clone();
-    routes.begin("backup", move |tools| {
+    routes.begin("backup", by, move |tools| {
         target.check_same_folder()?;
         backup_in(tools, &target.to, &passwords)
     })
@@ -172,7 +175,7 @@ pub fn verification(found: &Verification) -> Value {
 pub fn acknowledge_in(tools: &StoreTools) -> Result<Value, StoreError> {
     let loss = tools.acknowledge_loss()?;
     if let Some(loss) = &loss {
-        info!("an operator has acknowledged: {loss}");
+        info!(target: AUDIT, "an operator has acknowledged: {loss}");
     }
     Ok(json!({ "acknowledged": loss.as_ref().map(LossStatus::from) }))
 }

@@ -16,13 +16,14 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Result};
 use axum::routing::get;
-use axum::{Extension, Json, Router};
+use axum::{Json, Router};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tracing::info;
 
-use crate::http::authorize::{Actor, name, reject};
+use crate::http::actor::{AUDIT, Actor};
+use crate::http::authorize::reject;
 use crate::http::chunks;
 
 /// This program, also when another version of it was installed meanwhile.
@@ -64,16 +65,13 @@ async fn arguments(State(source): State<SupportCommand>) -> Json<Vec<String>> {
     Json(source.arguments.iter().map(|argument| argument.to_string_lossy().into_owned()).collect())
 }
 
-async fn support(
-    State(source): State<SupportCommand>,
-    by: Option<Extension<Actor>>,
-) -> Result<impl IntoResponse> {
+async fn support(State(source): State<SupportCommand>, Actor(by): Actor) -> Result<impl IntoResponse> {
     let headers = [
         (header::CONTENT_TYPE, "application/gzip"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"tidegate-support.tar.gz\""),
     ];
     let body = run(&source, None).await?;
-    info!("{} has downloaded a support bundle", name(by));
+    info!(target: AUDIT, "{by} has downloaded a support bundle");
     Ok((headers, body))
 }
 

@@ -104,6 +104,7 @@ impl Broker {
             connected_since: date(link.connected_since),
             address_since: date(link.address_since),
             home_away_since: date(link.home_away_since),
+            home_back_since: date(link.home_back_since),
             next_attempt: date(link.next_attempt),
             queue_oldest_ms: oldest.map(|since| self.calendar().age_millis(since, now)),
             ..link

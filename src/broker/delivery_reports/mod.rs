@@ -24,6 +24,7 @@ use std::time::Duration;
 use tidegate_model::delivery_report::{DeliveryReportStatus, MEMORY_BYTES_MAX, Reason, Recipient};
 use tidegate_model::storage::RowSpace;
 use tidegate_model::{Calendar, Message, Mono, Now, Outflow, QueueId, QueueKey, Seq, Wall};
+use tracing::warn;
 
 use crate::journal::Journal;
 use crate::queue::table::Queues;
@@ -111,8 +112,13 @@ impl DeliveryReports {
         }
     }
 
-    /// Counts reports that will never be published.
+    /// Counts reports that will never be published. Only the first is logged, since a full disk loses many.
     pub(crate) fn count_lost(&mut self, reports: usize) {
+        if self.counts.lost == 0 && reports > 0 {
+            warn!(
+                "a delivery report is lost, because the disk or its memory is full; tidegate status counts further ones"
+            );
+        }
         self.counts.lost += reports as u64;
     }
 

@@ -1,21 +1,17 @@
-//! Which queues a name stands for in an operator's command.
+//! Which queues a [full name](QueueName) stands for in an operator's job.
 //!
 //! | name | queues |
 //! |---|---|
-//! | `orders`, `$queue/orders` or `/queue/orders` | the named queue; with a prefix never another queue |
-//! | `$bridge/dc`, or `dc` if no named queue is called so | all queues of the bridge |
+//! | `$queue/orders`, or `orders` as in a `dead-letter-origin` | the named queue |
+//! | `$bridge/dc` | all queues of the bridge |
 //! | `$bridge/dc/a` | all queues for its central broker `a` |
 //! | either with `:high`, `:live`, `:normal` or `:low` | those of that priority |
 //! | either with `:unmatched` | all, but only the messages that wait for a removed rule |
 //! | `$client/pump` | those of a persistent session or a durable subscription |
 //! | `$share/GROUP/FILTER` | that of the shared subscription |
-//!
-//! A bare name never means a session: a script that purges a queue which does not exist yet must not hit a
-//! client of that name.
 
 use tidegate_model::bridge::queue_names::BridgeQueueSelector;
-use tidegate_model::status::{QueueKind, without_queue_prefix};
-use tidegate_model::topic::QUEUE_PREFIX;
+use tidegate_model::status::{QueueKind, QueueName};
 use tidegate_model::{GroupKey, Priority, QueueKey, SessionKey, SharedSort};
 
 use super::OperateError;
@@ -40,13 +36,14 @@ pub(super) struct ResolvedQueues {
 impl ResolvedQueues {
     /// Resolves a queue name in an operator's command.
     pub(super) fn of(name: &str, tables: SessionQueues<'_>) -> Result<Self, OperateError> {
-        if let Some(group) = named_queue(name, tables.groups) {
-            return Ok(Self::local(QueueKind::Named, vec![(0, tables.groups[group].queue())]));
-        }
-        match QueueKind::parse(name) {
+        match QueueName::split(name) {
             (QueueKind::Session, client_id) => Self::of_session(client_id, tables),
             (QueueKind::Shared, _) => Self::of_shared(name, tables),
-            _ => Self::of_bridge(name, tables),
+            (QueueKind::Bridge, _) => Self::of_bridge(name, tables),
+            (QueueKind::Named | QueueKind::DeadLetters, _) => {
+                let group = named_queue(name, tables.groups).ok_or(OperateError::NoSuchQueue)?;
+                Ok(Self::local(QueueKind::Named, vec![(0, tables.groups[group].queue())]))
+            }
         }
     }
 
@@ -114,27 +111,23 @@ impl ResolvedQueues {
     }
 }
 
-/// The named queue that is called `name` in a command.
+/// The named queue that `name` stands for.
 pub(super) fn named_queue(name: &str, groups: &Groups) -> Option<GroupKey> {
-    groups.by_name().get(&*queue_topic(name, groups)).copied()
+    groups
+        .by_name()
+        .get(&*queue_topic(name))
+        .copied()
+        .filter(|_| QueueName::split(name).0 == QueueKind::Named)
 }
 
-/// The topic of the named queue that is called `name` in a command. A prefix is part of the name only for an
-/// existing queue that has it, which could not be reached otherwise.
-pub(super) fn queue_topic(name: &str, groups: &Groups) -> String {
-    let whole = format!("{QUEUE_PREFIX}{name}");
-    match without_queue_prefix(name) {
-        Some(label) if !groups.by_name().contains_key(&*whole) => format!("{QUEUE_PREFIX}{label}"),
-        _ => whole,
-    }
+/// The topic of the named queue that `name` stands for.
+pub(super) fn queue_topic(name: &str) -> String {
+    QueueKind::Named.broker_name(QueueName::split(name).1)
 }
 
 /// Fails if `name` stands for the queue of a session or a shared subscription, whether that exists or not.
-pub(super) fn reject_subscriber_queue(name: &str, groups: &Groups) -> Result<(), OperateError> {
-    if QueueKind::parse(name).0.is_of_subscribers() && named_queue(name, groups).is_none() {
-        return Err(OperateError::OfSubscribers);
-    }
-    Ok(())
+pub(super) fn reject_subscriber_queue(name: &str) -> Result<(), OperateError> {
+    if QueueName::split(name).0.is_of_subscribers() { Err(OperateError::OfSubscribers) } else { Ok(()) }
 }
 
 /// Fails if the queue's next messages are in an unavailable backlog file.

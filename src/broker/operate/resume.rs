@@ -73,7 +73,9 @@ impl Broker {
             }
             Ok(None) => (0, Some(cursor.from)),
             // Restart a renumbered search at the front, since the caller keeps no position of its own.
-            Err(OperateError::Renumbered) => return self.resume_search(name, condition, action, count, now),
+            Err(OperateError::Renumbered) if condition.ends.is_none() => {
+                return self.resume_search(name, condition, action, count, now);
+            }
             Err(error) => return Err(error),
         };
 
@@ -84,6 +86,8 @@ impl Broker {
             // Report a finished purge as complete: the messages that stay were sent to a subscriber, and are
             // never purged.
             (None, Some(_)) if !is_move => left = 0,
+            // Messages that have arrived since a count are no part of the job.
+            (None, None) if condition.ends.is_some() => left = 0,
             (Some(_), Some((spared, _))) if !is_move => {
                 left = left.min(selection.messages(&self.dispatcher.queues).saturating_sub(*spared));
             }

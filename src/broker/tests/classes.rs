@@ -1,5 +1,7 @@
 //! Topics with rules of their own: when publishers are told, and when their messages are written.
 
+mod neighbours;
+
 use tidegate_model::api::*;
 use tidegate_model::limits::WHOLE_DISK;
 use tidegate_model::storage::{Batch, CommitReceipt, Op};
@@ -573,35 +575,4 @@ fn only_the_wait_for_a_receipt_counts_as_a_hang_and_neither_a_hold_nor_a_suspend
     world.is_durable(&batch);
     assert_eq!(checks_until_news(&mut world), Some(0));
     assert_eq!(world.broker.disk_hangs_for(), None);
-}
-
-#[test]
-fn a_message_of_a_memory_topic_costs_no_clean_session_a_message() {
-    let mut rig = Rig::with(BrokerConfig { queue_memory_bytes_max: 8 << 20, ..limits() });
-    let viewer = rig.connect_with("viewer", |_| {});
-    rig.subscribe(viewer, "memory/#", Qos::AtLeastOnce);
-    rig.lose(viewer);
-    let sender = rig.transient("sender");
-    let workers = Vec::from_iter((0..20).map(|number| {
-        let worker = rig.connect_with(&format!("worker-{number}"), |request| {
-            request.expiry = SessionExpiry::After(0);
-            request.receive_max = 2;
-        });
-        rig.subscribe(worker, &format!("job/{number}"), Qos::AtLeastOnce);
-        worker
-    }));
-    for job in 0..21 * workers.len() {
-        rig.publish(
-            sender,
-            &format!("job/{}", job % workers.len()),
-            &"x".repeat(10_000),
-            Qos::AtLeastOnce,
-            1,
-        );
-    }
-
-    rig.publish(sender, "memory/picture", &"x".repeat(400_000), Qos::AtLeastOnce, 1);
-    for worker in workers {
-        assert_eq!(rig.drain(worker).len(), 21);
-    }
 }

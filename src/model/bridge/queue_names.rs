@@ -38,39 +38,3 @@ impl<'a> BridgeQueueSelector<'a> {
             && self.priority.is_none_or(|wanted| wanted == priority)
     }
 }
-
-/// The queues in `all` that `name` selects. A named queue takes precedence over a bridge of the same name.
-pub fn queues_named<T>(name: &str, mut all: Vec<T>, name_of: impl Fn(&T) -> &str) -> Vec<T> {
-    let is_named_queue = !name.starts_with(BRIDGE_PREFIX) && all.iter().any(|queue| name_of(queue) == name);
-    match BridgeQueueSelector::parse(name) {
-        Some(bridge) if !is_named_queue => all.retain(|queue| bridge.contains(name_of(queue))),
-        _ => all.retain(|queue| name_of(queue) == name),
-    }
-    all
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_name_of_a_bridge_stands_for_all_of_its_queues() {
-        let all =
-            ["$bridge/dc/a", "$bridge/dc/a:high", "$bridge/dc/b", "$bridge/dc2", "$bridge/jobs", "jobs"];
-        for (name, expected) in [
-            ("dc", &all[..3]),
-            ("$bridge/dc", &all[..3]),
-            ("$bridge/dc:unmatched", &all[..3]),
-            ("$bridge/dc/a", &all[..2]),
-            ("$bridge/dc/a:normal", &all[..1]),
-            ("dc:high", &all[1..2]),
-            ("$bridge/jobs", &all[4..5]),
-            ("jobs", &all[5..]),
-            ("$bridge/dc:hihg", &[]),
-            ("$bridge/", &[]),
-            ("d", &[]),
-        ] {
-            assert_eq!(queues_named(name, all.to_vec(), |queue| *queue), expected, "{name}");
-        }
-    }
-}

@@ -1,7 +1,7 @@
 //! The kinds of queues, and the names that a queue of each kind has.
 //!
 //! A queue has three names. The broker's is its topic or its client ID, such as `$queue/orders` and `dash`.
-//! The API's is unique: `orders`, `$client/dash`. People see its *label* beside its kind: `orders`, `dash`.
+//! Lists of the API have `orders` and `$client/dash`. People see its *label* beside its kind: `orders`, `dash`.
 //!
 //! A client may call itself `$queue/orders`, so the broker's name does not tell the kind.
 

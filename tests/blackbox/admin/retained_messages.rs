@@ -78,7 +78,7 @@ fn a_terminal_publishes_lists_all_that_is_retained_and_deletes_it() {
     assert_eq!(plant.publish_all(all, 50).unwrap(), 1200);
     let said = gateway.run(&["publish", "--retain", "plant", "\u{1b}night"]).output;
     assert_eq!(said, "Published to plant. There are no subscribers.\n");
-    gateway.await_line(&[" INFO ", "the terminal has published a message of 6 bytes to plant"]);
+    gateway.await_line(&[" INFO ", ") has published a message of 6 bytes to plant"]);
 
     let listed = gateway.run(&["retained", "list", "plant/#"]).output;
     assert_eq!(listed.lines().count(), 1201);

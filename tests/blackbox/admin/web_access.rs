@@ -217,7 +217,7 @@ fn an_operator_deletes_what_was_seen_and_the_log_says_who_did_what() {
     assert_eq!(purge(json!({ "name": "jobs", "seen": 2 })).0, 409, "one more has come");
     let (code, _, body) = purge(json!({ "name": "jobs", "seen": 3 }));
     assert_eq!((code, body.as_str()), (200, r#"{"api":1,"deleted":3,"left":0}"#));
-    site.gateway.await_line(&[" INFO ", "an operator in a browser has deleted 3 messages of jobs"]);
+    site.gateway.await_line(&[" INFO ", "an operator in a browser has deleted 3 messages of $queue/jobs"]);
 
     assert_eq!(site.ask("POST /api/v1/clients/sender/disconnect", &head, "").0, 200);
     site.gateway.await_line(&[" INFO ", "has disconnected sender"]);

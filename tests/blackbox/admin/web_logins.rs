@@ -33,7 +33,7 @@ fn an_operator_has_the_configuration_read_again() {
     let (code, _, report) = site.ask("POST /api/v1/reload", &[&ann, OURS], "");
     let report: Value = serde_json::from_str(&report).unwrap();
     assert_eq!((code, &report["users"], &report["rules"]), (200, &3.into(), &1.into()), "{report}");
-    site.gateway.await_line(&[" INFO ", "ann has requested a reload"]);
+    site.gateway.await_line(&[" INFO ", "ann has reloaded"]);
     let (code, _, told) = site.ask("GET /api/v1/reload", &[&ann], "");
     assert!(code == 405 && told.contains("/api/v1/reload does not allow GET"), "{code} {told}");
 }

@@ -30,6 +30,26 @@ fn a_file_that_is_empty_at_the_moment_of_a_reload_cuts_nobody_off() {
 }
 
 #[test]
+fn the_log_of_a_reload_names_its_sender_its_files_and_its_users_but_no_hash() {
+    let (options, folder) = Place::new().users_stored_with(&["ann", "bob"], &[]).rules(DEVICES).options();
+    let gateway = options.start_in(folder);
+    let path = gateway.folder().join("passwords");
+    let old = std::fs::read_to_string(&path).unwrap();
+    let hash = old.lines().find_map(|line| line.strip_prefix("ann:")).unwrap();
+    let guests: String = (10..35).map(|number| format!("guest-{number}:{hash}\n")).collect();
+    std::fs::write(&path, format!("bob:{hash}\n{guests}")).unwrap();
+    reload(&gateway);
+
+    let line =
+        gateway.await_line(&["tidegate::audit: the system user ", ") has reloaded: files changed (1): "]);
+    let end = "guest-29 and 5 more; users removed (1): ann; new passwords (1): bob";
+    assert!(line.contains("/passwords; users added (25): guest-10, ") && line.ends_with(end), "{line}");
+    gateway.signal_reload();
+    gateway.await_line(&["tidegate::audit: the signal SIGHUP has reloaded: no file has changed"]);
+    assert!(!gateway.log().contains(hash));
+}
+
+#[test]
 fn each_section_that_waits_for_a_start_is_called_by_its_own_name() {
     let gateway = GatewayOptions::new().config("# nothing yet\n").start();
     // Commands can reach it from now on.

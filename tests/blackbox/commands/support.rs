@@ -134,7 +134,7 @@ fn the_bundle_has_what_helps_and_no_payload_password_or_key() {
     let got = unpacked(&other);
     assert!(got.contains("pump-3 at 127.0.0.1 is rejected") && got.contains("password = \"***\""), "{got}");
     assert!(!SECRETS.iter().any(|secret| got.contains(secret)), "{got}");
-    gateway.await_line(&[" INFO ", "the terminal has downloaded a support bundle"]);
+    gateway.await_line(&[" INFO ", ") has downloaded a support bundle"]);
 
     let again = gateway.run(&["support", &bundle.display().to_string()]);
     assert!(!again.status.success() && again.output.contains("exists"), "{}", again.output);

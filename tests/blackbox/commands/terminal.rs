@@ -117,7 +117,7 @@ fn top_renews_a_terminal_in_place_acts_after_a_yes_and_leaves_it_as_it_was() {
     assert!(screen.contains("\u{1b}[?1049l"), "{screen:?}");
     assert_eq!(settings(&screen), before, "after q");
     let log = gateway.run(&["log"]).output;
-    assert!(log.contains("  info   admin    the terminal has disconnected pump-3"), "{log}");
+    assert!(log.contains("  info   audit    the system user "), "{log}");
 
     let mut desk = Desk::run(&top);
     desk.shows(&["[1 Clients]"]);
@@ -194,14 +194,14 @@ fn each_act_of_the_terminal_is_a_line_of_the_log() {
         assert!(pump.publish(&Message::new("jobs", job.to_string(), 1)).unwrap() < 0x80);
     }
     for (command, line) in [
-        (&["queue", "purge", "jobs", "--since", "1h"][..], "the terminal has deleted 3 messages of jobs"),
-        (&["session", "disconnect", "pump-3"], "the terminal has disconnected pump-3"),
-        (&["store", "verify"], "the terminal has started a store verify"),
-        (&["reload"], "the terminal has requested a reload"),
+        (&["queue", "purge", "jobs", "--since", "1h"][..], "has deleted 3 messages of $queue/jobs"),
+        (&["session", "disconnect", "pump-3"], "has disconnected pump-3"),
+        (&["store", "verify"], "has started a store verify"),
+        (&["reload"], "has reloaded: no file has changed"),
     ] {
         let done = gateway.run(command);
         assert!(done.status.success(), "{command:?}: {}", done.output);
-        gateway.await_line(&[" INFO ", line]);
+        gateway.await_line(&[" INFO ", "tidegate::audit: the system user ", " (process ", line]);
     }
     let unknown = gateway.run(&["session", "disconnect", "nobody"]);
     assert!(
@@ -211,7 +211,10 @@ fn each_act_of_the_terminal_is_a_line_of_the_log() {
     );
     let log = gateway.run(&["log", "--json"]).output;
     let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert!(lines.iter().any(|line| line["text"] == "the terminal has disconnected pump-3"), "{log}");
+    assert!(
+        lines.iter().any(|line| line["text"].as_str().unwrap().ends_with(") has disconnected pump-3")),
+        "{log}"
+    );
     let next = lines.last().unwrap()["number"].as_u64().unwrap();
     let (_, body) = gateway.get(&format!("/api/v1/log?after={next}"));
     assert!(body.contains("\"lines\":[]") && body.contains(&format!("\"next\":{next}")), "{body}");

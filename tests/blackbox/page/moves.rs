@@ -46,7 +46,7 @@ fn a_target_is_also_called_by_its_topic_and_its_destination() {
     for (queue, target) in [("dead-letters", "$queue/w"), ("jobs", "/queue/w "), ("$queue/w", "w")] {
         fill(&gateway, &format!("$queue/{queue}"), 2);
         move_to(&mut browser, queue, target);
-        shows(&mut browser, &format!("Moved 2 messages to {}.", target.trim()));
+        shows(&mut browser, "Moved 2 messages to the queue w.");
         for _ in 0..2 {
             assert_eq!(worker.message().unwrap().payload.len(), 1000);
         }
@@ -90,7 +90,7 @@ fn a_move_creates_a_queue_only_after_a_question() {
     move_to(&mut browser, "jobs", "review");
     click(&mut browser, "Create and move");
 
-    shows(&mut browser, "Moved 2 messages to review.");
+    shows(&mut browser, "Moved 2 messages to the queue review.");
     assert_eq!(named_queues(&gateway), [("jobs".to_owned(), 0), ("review".to_owned(), 2)]);
 }
 
@@ -136,10 +136,10 @@ fn a_long_move_shows_its_progress_and_has_one_result() {
     show(&mut browser, "moving");
     browser.value("go()");
 
-    shows(&mut browser, "Moved 2,000 messages to old.");
+    shows(&mut browser, "Moved 2,000 messages to the queue old.");
     assert!(!text(&mut browser).contains("Moving… "));
     assert_eq!(browser.value(may_leave), true);
-    gateway.await_line(&["has moved 2,000 messages of dead-letters to old in all"]);
+    gateway.await_line(&["has moved 2,000 messages of $queue/dead-letters to $queue/old in all"]);
     assert_eq!(gateway.log().matches("has moved").count(), 2, "{}", gateway.log());
 }
 
@@ -160,7 +160,7 @@ fn a_backlog_is_purged_in_one_step_and_stays_purged_after_a_kill() {
 
     shows(&mut browser, "Deleted 3,000 messages. 1 message remains");
     let line = gateway.await_line(&["has deleted"]);
-    assert!(line.ends_with("has deleted 3,000 messages of jobs"), "{line}");
+    assert!(line.ends_with("has deleted 3,000 messages of $queue/jobs"), "{line}");
     let figures = |gateway: &Gateway| gateway.status()["queues"][0].clone();
     let before = figures(&gateway);
     gateway.kill();
@@ -250,4 +250,37 @@ fn a_running_move_is_stopped_from_any_tab_and_loses_nothing() {
     assert_eq!(browser.value("steps"), 2);
     let [(_, left), (_, moved)] = named_queues(&gateway)[..] else { panic!("two queues") };
     assert!(left > 0 && moved > 0 && left + moved == 2000, "{left} and {moved}");
+}
+
+#[test]
+fn a_purge_deletes_only_what_its_dialog_has_counted_and_never_a_bridge_of_that_name() {
+    let Some(program) = chromium() else { return };
+    let bridge = "[[bridge]]\nname = 'dc'\nclient_id = 'site'\nout = [{ filter = 'plant/#' }]";
+    let gateway = with_web_ui(&format!("{bridge}\nurl = 'mqtt://127.0.0.1:{}'", free_port()));
+    fill(&gateway, "plant/level", 40);
+    fill(&gateway, "$queue/dc", 3);
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+    go(&mut browser, "queue/dc");
+
+    click(&mut browser, "Delete all…");
+    shows(&mut browser, "deletes 3 messages");
+    fill(&gateway, "$queue/dc", 2);
+    confirm(&mut browser, "dc", "Delete all");
+    shows(&mut browser, "Deleted 3 messages. 2 messages remain: 2 arrived meanwhile.");
+
+    click(&mut browser, "Delete all…");
+    shows(&mut browser, "deletes 2 messages");
+    assert!(gateway.run(&["queue", "delete", "dc"]).status.success());
+    confirm(&mut browser, "dc", "Delete all");
+    shows(&mut browser, "no queue");
+    assert_eq!(named_queues(&gateway), [("$bridge/dc".to_owned(), 40)]);
+
+    let request = "POST /api/v1/queues/%24bridge%2Fdc/move";
+    let (_, moved) =
+        admin::send(&gateway.folder().join("data/admin.sock"), request, r#"{"to": "dc"}"#).unwrap();
+    assert!(moved.contains(r#""to_kind":"queue""#), "{moved}");
+    move_to(&mut browser, "dc", "$bridge/dc");
+    shows(&mut browser, "Moved 40 messages to the bridge dc.");
+    gateway.await_line(&["has moved 40 messages of $queue/dc to $bridge/dc"]);
 }

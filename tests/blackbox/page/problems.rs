@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Gateway, Login, Message, PATIENCE, Version, eventually, free_port};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, PATIENCE, Version, eventually, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
 use crate::page::{go, open_with_key, shows, text, with_web_ui};
@@ -34,7 +34,7 @@ fn with_shards() -> (Gateway, [Gateway; 2]) {
 }
 
 #[test]
-fn a_queue_that_has_room_again_is_a_past_loss_below_each_present_problem() {
+fn a_queue_that_has_room_again_is_a_past_loss_below_the_headline() {
     let Some(program) = chromium() else { return };
     let gateway = with_web_ui("[[queue_rule]]\nclient = '*'\nmessages_max = 3\noverflow = 'drop-tail'\n");
     let mut meter = Login::fresh(Version::V5, "meter").keep_alive(0).open(gateway.address()).unwrap();
@@ -53,9 +53,11 @@ fn a_queue_that_has_room_again_is_a_past_loss_below_each_present_problem() {
     for _ in 0..3 {
         dash.message().unwrap();
     }
-    headline_begins(&mut browser, "The queue dash dropped 7 messages");
+    headline_begins(&mut browser, "Serving local clients");
+    shows(&mut browser, "The queue dash dropped 7 messages");
     for shown in [text(&mut browser), gateway.run(&["status"]).output] {
         assert!(shown.contains("The last one was") && !shown.contains("is full"), "{shown}");
+        assert!(!shown.contains("To keep more"), "{shown}");
     }
     let past = health(&gateway);
     assert_eq!([&past["state"], &past["problems"][0]["code"]], ["degraded", "dropping"]);
@@ -65,14 +67,17 @@ fn a_queue_that_has_room_again_is_a_past_loss_below_each_present_problem() {
     overflow("panel", 4);
     headline_begins(&mut browser, "The queue panel is full and drops messages");
     assert!(gateway.run(&["session", "end", "panel", "--yes"]).status.success());
-    headline_begins(&mut browser, "Local queues dropped 8 messages");
+    shows(&mut browser, "Local queues dropped 8 messages");
+    headline_begins(&mut browser, "Serving local clients");
+    assert!(gateway.run(&["session", "end", "dash", "--yes"]).status.success());
+    shows(&mut browser, "The deleted queues dash and panel dropped 8 messages");
 
     let intruder = Login::fresh(Version::V5, "$bridge/pump");
     for _ in 0..3 {
         assert!(intruder.ask(gateway.address()).unwrap().connack.reason >= 0x80);
     }
     headline_begins(&mut browser, "1 client cannot connect");
-    shows(&mut browser, "Local queues dropped 8 messages");
+    shows(&mut browser, "dropped 8 messages");
     assert_eq!(browser.value("document.querySelectorAll('.dot.bad').length"), 0);
 }
 
@@ -94,7 +99,7 @@ fn a_shard_that_is_down_stands_above_a_client_id_that_was_used_twice() {
 }
 
 #[test]
-fn the_outage_of_a_shard_is_listed_once_and_lasts_until_its_failback() {
+fn the_outage_of_a_shard_is_listed_once_and_apart_from_the_wait_for_its_failback() {
     let Some(program) = chromium() else { return };
     let (gateway, mut brokers) = with_shards();
     let shard = || {
@@ -118,6 +123,9 @@ fn the_outage_of_a_shard_is_listed_once_and_lasts_until_its_failback() {
 
     assert_eq!(back["outages_total"], 1, "{back}");
     assert!(back["outages"][0]["duration_ms"].as_u64() >= Some(4000), "{back}");
+    assert!(back["outages"][0]["failback_wait_ms"].as_u64() >= Some(1000), "{back}");
+    assert_eq!(back["activity"]["ended_outage_ms"], back["outages"][0]["duration_ms"]);
+    shows(&mut browser, "of waiting for the failback");
     browser.until("!document.body.innerText.includes('ongoing')");
     assert_eq!(browser.value("document.querySelectorAll('.outages li').length"), 1);
 }
@@ -140,4 +148,45 @@ fn the_table_of_rules_has_the_priority_that_the_bridge_gives() {
         assert!(decided.contains(&format!("priority  {priority}")), "{decided}");
         shows(&mut browser, &format!("{levels}/#\n{priority} priority"));
     }
+}
+
+#[test]
+fn the_page_has_open_commands_and_their_outcomes_and_says_that_a_count_includes_expired_ones() {
+    let Some(program) = chromium() else { return };
+    let gateway = with_web_ui("[[delivery_report]]\nfilter = '+/commands'\ntopic = 'reports'\n");
+    let mut valve = Login::persistent(Version::V5, "valve").open(gateway.address()).unwrap();
+    valve.subscribe("valve/commands", 1).unwrap();
+    let mut sender = Login::fresh(Version::V5, "sender").keep_alive(0).open(gateway.address()).unwrap();
+    let command = Message::new("valve/commands", "open", 1);
+    sender.publish(&command).unwrap();
+    valve.message().unwrap();
+    valve.disconnect().unwrap();
+    sender.publish(&command).unwrap();
+    let mut browser = Browser::start(program);
+    open_with_key(&mut browser, &gateway);
+
+    browser.until(
+        r"/Open\s+1\s+Reported as delivered\s+1/.test(document.querySelector('.commands')?.innerText)",
+    );
+    sender.publish(&Message { expiry: Some(1), ..command }).unwrap();
+    go(&mut browser, "queue/%24client%2Fvalve");
+    shows(&mut browser, "Expired messages are not listed.");
+}
+
+#[test]
+fn a_held_port_of_the_web_ui_is_a_notice_until_it_is_free() {
+    let port = free_port();
+    let holder = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let gateway = GatewayOptions::new().set(&format!("admin.http=127.0.0.1:{port}")).start();
+    let held = health(&gateway);
+    assert_eq!([&held["state"], &held["problems"][0]["code"]], ["ready", "web_ui_unbound"]);
+    assert!(!gateway.run(&["open"]).output.contains("#key="));
+
+    drop(holder);
+    gateway.await_line(&["the web UI is served"]);
+    assert!(gateway.run(&["open"]).output.contains(&format!("127.0.0.1:{port}/#key=")));
+    eventually("no notice", PATIENCE, || {
+        let problems = health(&gateway)["problems"].take();
+        if problems == json!([]) { Ok(()) } else { Err(problems.to_string()) }
+    });
 }

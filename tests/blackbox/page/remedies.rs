@@ -1,6 +1,7 @@
 //! A remedy is made from its cause, and works as the web UI prints it.
 
 use std::fs;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -214,6 +215,22 @@ fn a_disk_that_waits_for_an_unmetered_link_has_room_after_its_remedy() {
     site.assert_rejection_says("wait for an unmetered link");
     site.run_all("tidegate queue purge", 1);
     site.assert_recovers("cam/1");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_held_queue_that_rejects_a_camera_has_no_room_within_a_minute() {
+    let central = Gateway::start();
+    let keys = "budget = { bytes = '20MB', unmetered = ['wlan9'], hold_low = true }\n\
+                out = [{ filter = 'cam/#', priority = 'low' }]\n[[topic_rule]]\nfilter = 'cam/#'\ndisk_part = 10";
+    let Some(mut site) = Site::start(&bridge(&central, keys)) else { return };
+    let shown = eventually("the problem", Duration::from_secs(60), || {
+        assert!((0..2000).any(|_| !site.is_accepted("cam/1")), "the part never fills");
+        let shown = text(&mut site.browser);
+        if shown.contains("has no room") { Ok(shown) } else { Err(shown) }
+    });
+    assert!(shown.contains("The last rejection was of camera, for cam/1"), "{shown}");
+    assert!(!shown.contains("will be full"), "{shown}");
 }
 
 #[test]

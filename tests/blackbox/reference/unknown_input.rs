@@ -97,7 +97,7 @@ fn state(gateway: &Gateway) -> Value {
         "queues": named,
         "clients": clients.collect::<Vec<_>>(),
         "documents": (["/transactions", "/store/job", "/api/v1/retained", "/api/v1/users"].map(|path| document(gateway, path))),
-        "actions": log.lines().filter(|line| line.contains("the terminal has") || line.contains("web UI")).collect::<Vec<_>>(),
+        "actions": log.lines().filter(|line| line.contains("the system user") || line.contains("web UI")).collect::<Vec<_>>(),
     })
 }
 

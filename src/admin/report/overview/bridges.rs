@@ -76,9 +76,11 @@ pub struct LinkView {
     pub state: String,
     /// When the connection or the outage began, in milliseconds since 1970.
     pub since: u64,
-    /// While the connection is to a standby: since when its own central broker has failed, in milliseconds since
+    /// From a failover until the failback: since when its own central broker has failed, in milliseconds since
     /// 1970.
     pub primary_failed_since: Option<u64>,
+    /// While the bridge waits for the failback: since when that broker has responded again.
+    pub primary_back_since: Option<u64>,
     /// The step at which connecting fails: `credentials`, `lookup`, `connect`, `tls`, `login` or `subscribe`.
     pub stage: Option<String>,
     /// Why the bridge is offline.

@@ -5,18 +5,18 @@
 //! Times are the process's uptime, so setting the date changes no rate and no duration.
 //!
 //! Bounds: [`MINUTES_MAX`] samples, [`SAMPLES_MAX`] samples with [`QUEUES_SHOWN_MAX`] queues each,
-//! [`KNOWN_MAX`] problems.
+//! [`KNOWN_MAX`] problems, and as many names of queues that have dropped messages.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use tidegate_model::status::{LinkSnapshot, LinkStage, Status};
-use tidegate_model::text::reason;
+use tidegate_model::status::{LinkSnapshot, LinkStage, Status, dropped_when_full};
+use tidegate_model::text::{name, reason};
 
 use super::connections::ConnectionHistories;
 use super::day::{DayHistory, IntervalSample};
 use super::hours::{HourSample, HourlyHistory};
 use super::losses::{dropped, local_drops};
-use super::trend::BridgeTrends;
+use super::trend::{BridgeTrends, DROPS_MILLIS};
 use super::uplinks::{LastOutage, UplinkHistories};
 use super::{ChartHistory, HistoryRow, LinkActivity, LinkView, QUEUES_SHOWN_MAX, waiting};
 
@@ -99,6 +99,8 @@ pub struct OverviewSampler {
     last_totals: Totals,
     /// The drops of local queues at the last sample, and the uptime at which they last grew.
     local_drops: (u64, u64),
+    /// The labels of the local queues that have dropped messages, since the last hour without a drop.
+    pub(crate) droppers: BTreeSet<String>,
     /// The counters at the last recorded minute.
     minute_totals: Option<Totals>,
     /// The disk space in use at the last sample of a whole status.
@@ -198,6 +200,13 @@ impl OverviewSampler {
     pub fn sample_with_rates(&mut self, status: &Status) {
         self.sample(status);
         self.used_bytes = status.store.used_bytes;
+        let droppers =
+            status.queues.iter().filter(|queue| queue.is_local() && dropped_when_full(&queue.dropped) > 0);
+        let room = KNOWN_MAX.saturating_sub(self.droppers.len());
+        self.droppers.extend(droppers.take(room).map(|queue| name(queue.label()).into()));
+        if self.last_local_drop_ms(status) >= DROPS_MILLIS {
+            self.droppers.clear();
+        }
         let Totals { uptime_ms: now, received, sent, .. } = self.last_totals;
         if self.rate_samples.back().is_some_and(|last| now.saturating_sub(last.at) < SAMPLE_MILLIS_MIN) {
             return;
@@ -317,6 +326,11 @@ impl OverviewSampler {
         if used(0).min(self.used_bytes) <= used(FORECAST_MINUTES_MIN) {
             return None;
         }
+        // Nor does one that has stood still for longer than ever between two steps of its growth.
+        let steps: Vec<usize> = (0..span).filter(|back| used(*back) > used(back + 1)).collect();
+        if *steps.first()? >= steps.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(1) {
+            return None;
+        }
         let grown = used(0).checked_sub(used(span)).filter(|grown| *grown > 0)?;
         Some((u128::from(room_bytes) * span as u128 * 60 / u128::from(grown)) as u64)
     }
@@ -375,7 +389,8 @@ impl OverviewSampler {
             unmetered: link.unmetered,
             state: if is_up { "connected" } else { "away" }.to_owned(),
             since: link.connected_since.unwrap_or(now.saturating_sub(known.offline_ms.unwrap_or(0))),
-            primary_failed_since: if is_up { link.home_away_since } else { None },
+            primary_failed_since: link.home_away_since,
+            primary_back_since: link.home_back_since.filter(|_| link.home_away_since.is_some()),
             stage: if is_up { None } else { link.stage.map(LinkStage::name) },
             error: if is_up {
                 None
@@ -385,7 +400,10 @@ impl OverviewSampler {
             next_try_ms: link.next_attempt.map(|at| at.saturating_sub(now)),
             waiting: link.queue_messages,
             drain_s: if link.backlog() > 0 { drain } else { None },
-            activity: LinkActivity::new(link, self.last_outage(link).map(|outage| outage.millis)),
+            activity: LinkActivity::new(
+                link,
+                self.last_outage(link).filter(|_| link.home_away_since.is_none()).map(|outage| outage.millis),
+            ),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The outages and the data volume of each connection to a central broker, since the start.
 //!
-//! An outage that ends at a standby is listed until the failback, which is no outage of its own.
+//! An outage lasts from the failure to the first good login or health check at the broker that has failed. The
+//! wait for the failback is kept apart, and the failback is no outage. None is listed that this process has not seen.
 //!
 //! Both come from the samples of a status, so several outages between two samples count as one. Times are the
 //! process's uptime. Bounds for each connection: [`OUTAGES_MAX`] outages, [`VOLUMES_MAX`] byte counts.
@@ -51,8 +52,10 @@ struct RecordedOutage {
     error: Option<String>,
     /// Whether the outage has ended at a standby, and the primary is not back yet.
     is_at_standby: bool,
-    /// The time from `end` until the failback.
+    /// The time from `end` until the primary responded again.
     standby_millis: u64,
+    /// The time from then until the failback.
+    failback_millis: u64,
 }
 
 /// The latest outage of a connection, once it is over.
@@ -60,7 +63,7 @@ struct RecordedOutage {
 pub struct LastOutage {
     /// The number of outages since the start, this one included.
     pub number: u64,
-    /// The length of the outage.
+    /// The length of the outage. While a standby is used: the time that the link was without a connection.
     pub millis: u64,
     /// Whether the outage may have begun before this process, at a time that was not recorded.
     pub is_lower_bound: bool,
@@ -87,7 +90,9 @@ impl UplinkHistories {
     /// The latest outage of a connection. `None`: there was none, or it still lasts.
     pub(crate) fn last_outage(&self, link: &LinkSnapshot) -> Option<LastOutage> {
         let uplink = self.0.get(&link.name)?;
-        let &RecordedOutage { millis, is_ongoing, is_lower_bound, .. } = uplink.outages.front()?;
+        let &RecordedOutage { millis, is_ongoing, is_lower_bound, is_at_standby, standby_millis, .. } =
+            uplink.outages.front()?;
+        let millis = if is_at_standby { millis } else { millis + standby_millis };
         (!is_ongoing).then_some(LastOutage { number: uplink.outages_total, millis, is_lower_bound })
     }
 
@@ -97,7 +102,8 @@ impl UplinkHistories {
         let outage = |recorded: &RecordedOutage| Outage {
             since: (status.started_wall + recorded.end).saturating_sub(recorded.millis),
             duration_ms: recorded.millis + recorded.standby_millis,
-            ongoing: recorded.is_ongoing || recorded.is_at_standby,
+            failback_wait_ms: recorded.failback_millis,
+            ongoing: recorded.is_ongoing || (recorded.is_at_standby && link.home_back_since.is_none()),
             error: recorded.error.clone(),
         };
         let first = uplink.volumes.front().copied().unwrap_or_default();
@@ -129,8 +135,12 @@ impl UplinkHistory {
         let mut is_at_standby = is_connected && link.home_away_since.is_some();
         if let Some(failover) = self.outages.iter_mut().find(|recorded| recorded.is_at_standby) {
             let is_back = is_connected && !is_at_standby;
-            failover.standby_millis =
-                if is_back { end } else { status.uptime_ms }.saturating_sub(failover.end);
+            let until = if is_back { end } else { status.uptime_ms };
+            let back = link
+                .home_back_since
+                .map_or(until, |since| since.saturating_sub(status.started_wall).min(until));
+            failover.standby_millis = back.saturating_sub(failover.end);
+            failover.failback_millis = until - back;
             failover.is_at_standby = !is_back;
             // Record neither the failback, nor a second failover for an outage of the standby.
             has_reconnected &= !is_back;
@@ -159,7 +169,7 @@ impl UplinkHistory {
         // A failback has a short gap too, in which the link still has the primary's error.
         let has_failed = error.is_some() && !self.outages.iter().any(|recorded| recorded.is_at_standby);
         let millis = match offline_ms {
-            Some(millis) if has_failed || millis >= CONNECTING_MILLIS => millis,
+            Some(millis) if has_failed || millis.min(status.uptime_ms) >= CONNECTING_MILLIS => millis,
             None if has_reconnected => link.progress.last_outage_ms,
             _ => return,
         };
@@ -173,6 +183,7 @@ impl UplinkHistory {
             error,
             is_at_standby,
             standby_millis: 0,
+            failback_millis: 0,
         });
         self.outages_total += 1;
     }
@@ -244,7 +255,8 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_that_ends_at_a_standby_lasts_until_the_failback_and_hides_no_outage_of_the_standby() {
+    fn an_outage_that_ends_at_a_standby_lasts_until_the_primary_responds_and_hides_no_outage_of_the_standby()
+    {
         let watch = &mut OverviewSampler::default();
         let at_standby = |link| LinkSnapshot { home_away_since: Some(START + 10_000), ..link };
         sample(watch, 5, connected(2, 0));
@@ -254,10 +266,16 @@ mod tests {
 
         sample(watch, 215, at_standby(offline(15, 1)));
         sample(watch, 225, at_standby(connected(220, 2)));
-        sample(watch, 610, offline(0, 2));
-        sample(watch, 615, connected(610, 3));
-        let history = sample(watch, 700, connected(610, 3));
-        assert_eq!((outages(&history), history.outages_total), (vec![(200, 20, false), (10, 600, false)], 2));
+        let responds = |link| LinkSnapshot { home_back_since: Some(START + 550_000), ..link };
+        assert_eq!(
+            outages(&sample(watch, 560, responds(at_standby(connected(220, 2)))))[1],
+            (10, 540, false)
+        );
+        sample(watch, 610, responds(offline(0, 2)));
+        sample(watch, 615, responds(connected(610, 3)));
+        let history = sample(watch, 700, responds(connected(610, 3)));
+        assert_eq!((outages(&history), history.outages_total), (vec![(200, 20, false), (10, 540, false)], 2));
+        assert_eq!(history.outages[1].failback_wait_ms, 60_000);
     }
 
     #[test]
@@ -279,5 +297,18 @@ mod tests {
         assert_eq!([per_day(3600, 0), per_day(7200, 3600)], [Some(86_400); 2]);
         let quieter = (1..=24).map(|hour| per_day(7200 + hour * 3600, 3600 + hour * 10)).last();
         assert_eq!(quieter, Some(Some(240)));
+    }
+
+    #[test]
+    fn a_stored_outage_is_listed_only_once_this_process_has_seen_it() {
+        let row = format!(r#"{{"at":{0},"since":{{"":{0}}}}}"#, START - 120_000);
+        let stored = [(b"outages"[..].into(), row.as_bytes().into())];
+        let watch = &mut OverviewSampler::new(&stored, START);
+        sample(watch, 0, LinkSnapshot::default());
+        assert_eq!(sample(watch, 5, connected(1, 0)).outages_total, 0);
+
+        let watch = &mut OverviewSampler::new(&stored, START);
+        let failing = LinkSnapshot { last_error: Some("timeout".into()), ..LinkSnapshot::default() };
+        assert_eq!(sample(watch, 5, failing).outages[0].duration_ms, 125_000);
     }
 }

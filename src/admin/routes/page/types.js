@@ -21,6 +21,7 @@
  * @property {{ total: number, oldest: (Transaction & { xid: string, since: number })[] }} prepared
  * @property {{ client: string, per_s: number }[]} top
  * @property {UnpackStatus | null} [unpack]
+ * @property {{ open: number, waiting: number, lost: number, outcomes: Record<string, number> } | null} [delivery_reports]
  * @property {History} [history]
  */
 
@@ -147,6 +148,7 @@
  * @property {'connected' | 'away'} state
  * @property {number} since
  * @property {number | null} primary_failed_since
+ * @property {number | null} primary_back_since
  * @property {string | null} error
  * @property {number | null} next_try_ms
  */
@@ -158,7 +160,7 @@
  * @property {string} client_id
  * @property {string | null} user
  * @property {number} keep_alive_s
- * @property {{ since: number, duration_ms: number, ongoing: boolean, error: string | null }[]} outages
+ * @property {{ since: number, duration_ms: number, failback_wait_ms: number, ongoing: boolean, error: string | null }[]} outages
  * @property {number} outages_total
  * @property {number | null} sent_bytes_per_day
  * @property {number | null} received_bytes_per_day

@@ -9,10 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tidegate_model::rejections::text::plain;
+use tidegate_model::status::QueueName;
 use tidegate_model::text::messages;
 use tracing::info;
 
 use super::{NAME_BYTES_MAX, call};
+use crate::http::actor::AUDIT;
 use crate::request::queues::{QueueAction, QueueRequest, QueueResponse};
 use crate::request::{RequestError, Requester};
 
@@ -39,7 +41,7 @@ struct Jobs {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct JobKey {
     by: String,
-    queue: String,
+    queue: QueueName,
     action: QueueAction,
 }
 
@@ -70,12 +72,12 @@ impl JobLog {
 
         let mut jobs = self.jobs();
         if let Some(line) = jobs.record(key, done, is_last, Instant::now()) {
-            info!("{line}");
+            info!(target: AUDIT, "{line}");
         }
         if jobs.running.len() > JOBS_MAX
             && let Some(line) = jobs.running.remove(0).total_line()
         {
-            info!("{line}");
+            info!(target: AUDIT, "{line}");
         }
         debug_assert!(jobs.running.len() <= JOBS_MAX, "a step adds at most one job");
         if !jobs.running.is_empty() && !jobs.has_sweeper {
@@ -92,7 +94,7 @@ impl JobLog {
             let mut jobs = self.jobs();
             debug_assert!(jobs.has_sweeper, "only the one sweeper clears its flag");
             for line in jobs.end_idle(Instant::now()) {
-                info!("{line}");
+                info!(target: AUDIT, "{line}");
             }
             if jobs.running.is_empty() {
                 jobs.has_sweeper = false;
@@ -150,7 +152,7 @@ impl JobKey {
     /// `None`: the request is no step of a purge or a move.
     fn new(request: &QueueRequest, by: &str) -> Option<Self> {
         let (queue, action) = match request {
-            QueueRequest::Purge(queue) => (queue, QueueAction::Purge),
+            QueueRequest::Purge(queue, _) => (queue, QueueAction::Purge),
             QueueRequest::Move(queue, to, _) => (queue, QueueAction::Move(to.clone())),
             QueueRequest::Search(search) if search.action.is_change() => {
                 (&search.queue, search.action.clone())
@@ -176,7 +178,7 @@ mod tests {
     use super::*;
 
     fn purge(by: &str) -> JobKey {
-        JobKey { by: by.to_owned(), queue: "jobs".to_owned(), action: QueueAction::Purge }
+        JobKey { by: by.to_owned(), queue: "jobs".into(), action: QueueAction::Purge }
     }
 
     #[test]
@@ -188,9 +190,9 @@ mod tests {
         assert_eq!(
             Vec::from_iter(lines.into_iter().flatten()),
             [
-                "ann has deleted 5 messages of jobs so far",
-                "olga has deleted 2 messages of jobs",
-                "ann has deleted 11 messages of jobs in all",
+                "ann has deleted 5 messages of $queue/jobs so far",
+                "olga has deleted 2 messages of $queue/jobs",
+                "ann has deleted 11 messages of $queue/jobs in all",
             ]
         );
         assert!(jobs.running.is_empty());
@@ -204,7 +206,10 @@ mod tests {
         jobs.record(purge("ann"), 5, false, began + IDLE_MAX / 2);
 
         assert!(jobs.end_idle(began + IDLE_MAX).is_empty());
-        assert_eq!(jobs.end_idle(began + 2 * IDLE_MAX), ["ann has deleted 10 messages of jobs in all"]);
+        assert_eq!(
+            jobs.end_idle(began + 2 * IDLE_MAX),
+            ["ann has deleted 10 messages of $queue/jobs in all"]
+        );
         assert!(jobs.running.is_empty());
     }
 }

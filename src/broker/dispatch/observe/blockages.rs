@@ -10,19 +10,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tidegate_model::status::Forwarding;
 use tidegate_model::{Mono, QueueKey};
 
 use crate::demand::{DiskClaim, ShortageCause};
 use crate::dispatch::publish::plan::verdict_on_full_disk;
 use crate::dispatch::publish::rejection::{FullQueue, NoRoomCause, PublishRejection};
-use crate::dispatch::queues::owners::QueueOwnerView;
 use crate::dispatch::space::DisplacementTiming;
 use crate::dispatch::{CoreView, Dispatcher};
 use crate::queue::Queue;
 use crate::queue::overflow::OverflowOutcome;
 use crate::queue::table::Queues;
 
-/// How long a blockage may last if the queue's subscriber is offline: enough for a restart.
+/// How long a blockage may last if the queue's subscriber is offline, or it waits for an unmetered link.
 const OFFLINE_GRACE: Duration = Duration::from_secs(10);
 /// The same for any other queue, whose consumer may be at a long job, or start only now and then.
 const BUSY_GRACE: Duration = Duration::from_secs(600);
@@ -66,16 +66,13 @@ impl QueueBlockages {
     }
 
     /// The queues whose blockage has outlasted its grace, each with the claim that it has rejected last.
-    fn beyond_grace(
-        &self,
-        queues: &Queues,
-        owners: QueueOwnerView<'_>,
-        now: Mono,
-    ) -> impl Iterator<Item = (QueueKey, DiskClaim)> {
+    fn beyond_grace(&self, view: CoreView<'_>, now: Mono) -> impl Iterator<Item = (QueueKey, DiskClaim)> {
         self.by_queue.iter().filter_map(move |(key, blockage)| {
-            let queue = &queues[*key];
+            let (queue, owners) = (&view.queues[*key], view.owners());
             let is_offline = owners.is_subscriber(queue) && !owners.is_connected(queue);
-            let grace = if is_offline { OFFLINE_GRACE } else { BUSY_GRACE };
+            let is_held =
+                view.forwarding(queue) == Some(Forwarding::AwaitsUnmetered) && !owners.has_client(queue);
+            let grace = if is_offline || is_held { OFFLINE_GRACE } else { BUSY_GRACE };
             let has_lasted = blockage.until.min(now).since(blockage.since) >= grace;
             (has_lasted && blockage.taken == taken(queue)).then_some((*key, blockage.claim))
         })
@@ -119,7 +116,7 @@ impl Dispatcher {
 impl<'a> CoreView<'a> {
     /// The queues that have rejected messages for a while, and would reject the last one again.
     pub(crate) fn blocked_queues(self, now: Mono) -> impl Iterator<Item = &'a Queue> {
-        let overdue = self.blockages.beyond_grace(self.queues, self.owners(), now);
+        let overdue = self.blockages.beyond_grace(self, now);
         overdue
             .filter(move |(key, claim)| self.has_no_room(*key, *claim))
             .map(move |(key, _)| &self.queues[key])

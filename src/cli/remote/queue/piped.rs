@@ -8,7 +8,7 @@ use anyhow::bail;
 use tidegate_admin::report::overview::QueueView;
 use tidegate_admin::request::queues::{QueueLine, QueueResponse};
 use tidegate_model::Priority;
-use tidegate_model::bridge::queue_names::queues_named;
+use tidegate_model::status::QueueName;
 use tidegate_model::text::url::encode_segment;
 
 use super::CommonArgs;
@@ -44,7 +44,9 @@ impl CommonArgs {
     /// The row of the queue called `name`, or all rows of the bridge called `name`.
     pub(super) fn rows_named(&self, name: &str) -> anyhow::Result<Vec<QueueLine>> {
         let mut rows = rows_of(self.get("/queues")?)?;
-        let named = queues_named(name, rows.clone(), |row| &row.name);
+        let name = QueueName::resolve(name, rows.iter().map(QueueLine::key));
+        let is_named = |row: &QueueLine| name.selects(row.kind, &row.name);
+        let named: Vec<_> = rows.iter().filter(|row| is_named(row)).cloned().collect();
         if self.json {
             return Ok(named);
         }
@@ -57,7 +59,7 @@ impl CommonArgs {
             }
         }
         adjust(&mut rows, &views, &admin)?;
-        Ok(queues_named(name, rows, |row| &row.name))
+        Ok(rows.into_iter().filter(is_named).collect())
     }
 }
 

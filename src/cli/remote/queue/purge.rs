@@ -7,6 +7,7 @@ use anyhow::bail;
 use tidegate_admin::Overview;
 use tidegate_admin::request::queues::QueueLine;
 use tidegate_model::rejections::text::grouped;
+use tidegate_model::status::QueueName;
 use tidegate_model::text::url::encode_segment;
 use tidegate_model::text::{messages, name};
 
@@ -56,7 +57,7 @@ impl CommonArgs {
             lines.extend(self.subscribers_called(queue)?.iter().filter(|one| one.name == queue).map(line_of));
         }
         if lines.is_empty() {
-            bail!("there is no queue \"{}\"", name(queue));
+            bail!("there is no queue \"{}\"", name(QueueName::from(queue).in_lists()));
         }
         Ok(lines)
     }
@@ -67,7 +68,7 @@ impl CommonArgs {
             "Permanently delete {} of {} in \"{}\" on the gateway \"{}\"?",
             grouped(count.matches),
             messages(count.total.max(count.matches)),
-            name(queue),
+            name(QueueName::from(queue).in_lists()),
             name(&overview.gateway.name)
         ))
     }

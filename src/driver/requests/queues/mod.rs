@@ -7,8 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use tidegate_admin::report::overview::{ConfigLines, PreparedView, QUEUES_SHOWN_MAX};
+use tidegate_admin::request::conditions::MessageFilter;
 use tidegate_admin::request::queues::{
-    ImportedMessage, PeekedMessage, QueueAction, QueueLine, QueueRequest, QueueResponse, TransactionLine,
+    ImportedMessage, PeekedMessage, QueueAction, QueueLine, QueueRequest, QueueResponse, QueueSearch,
+    TransactionLine,
 };
 use tidegate_admin::request::{ReplySender, RequestError};
 use tidegate_bridge::status::LinkStatus;
@@ -66,23 +68,16 @@ pub fn handle(
             return drop(spawn_local(search::peek(Rc::clone(reactor), name, count, reply)));
         }
         QueueRequest::Queues => Ok(QueueResponse::Queues(queues(broker))),
-        QueueRequest::Purge(name) => {
-            return drop(spawn_local(search::resume(
-                Rc::clone(reactor),
-                name,
-                QueueAction::Purge,
-                None,
-                reply,
-            )));
+        QueueRequest::Purge(name, snapshot) => {
+            let search = QueueSearch {
+                snapshot,
+                ..QueueSearch::new(name, MessageFilter::default(), QueueAction::Purge)
+            };
+            return drop(spawn_local(search::resume(Rc::clone(reactor), search, None, reply)));
         }
         QueueRequest::Move(name, to, operator) => {
-            return drop(spawn_local(search::resume(
-                Rc::clone(reactor),
-                name,
-                QueueAction::Move(to),
-                operator,
-                reply,
-            )));
+            let search = QueueSearch::new(name, MessageFilter::default(), QueueAction::Move(to));
+            return drop(spawn_local(search::resume(Rc::clone(reactor), search, operator, reply)));
         }
         QueueRequest::Delete(name) => {
             let deleted =

@@ -85,7 +85,10 @@ impl LoggedOutages {
 
         let at_least = if outage.is_lower_bound { "at least " } else { "" };
         let length = span(outage.millis / 1000);
-        let mut line = format!("is connected after an outage of {at_least}{length}; ");
+        let mut line = match link.home_away_since {
+            Some(_) => format!("uses a standby after {at_least}{length} without a connection; "),
+            None => format!("is connected after an outage of {at_least}{length}; "),
+        };
         line += &format!("{} queued", messages(link.queue_messages));
         if link.acked_since_login > 0 {
             line += &format!(", {} forwarded since", grouped(link.acked_since_login));

@@ -7,7 +7,6 @@ use tidegate_admin::report::overview::{QUEUES_SHOWN_MAX, QueueKind, QueueView, Q
 use tidegate_admin::request::paging::{PageWindow, page};
 use tidegate_admin::request::queues::{QueueListQuery, QueueSelection, QueueSort, SelectedQueues};
 use tidegate_broker::Broker;
-use tidegate_model::bridge::queue_names::BridgeQueueSelector;
 use tidegate_model::status::{
     QueueFigures, QueueStatus, QueueTotals, dropped_when_full, without_queue_prefix,
 };
@@ -94,11 +93,8 @@ pub(super) fn select(hub: &Hub, which: &QueueSelection, wall: Wall) -> Option<Se
     let view = |queue: &QueueFigures<'_>| QueueView::new(queue, |_| false, broker.calendar(), wall);
     match which {
         QueueSelection::Named(name) => {
-            let bridge = BridgeQueueSelector::parse(name);
-            let wanted = QueueKind::parse(name);
-            let found = broker.queues().filter(|queue| {
-                (queue.kind, queue.label()) == wanted || bridge.is_some_and(|of| of.contains(queue.name))
-            });
+            let found =
+                broker.queues().filter(|queue| name.selects(queue.kind, &queue.kind.api_name(queue.name)));
             let queues = found.map(|queue| view(&queue)).collect();
             Some(SelectedQueues { queues, ..SelectedQueues::default() })
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use tidegate_model::rejections::RejectionCause;
+use tidegate_model::status::QueueKind;
 use tidegate_model::status::Status;
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, name, some_of, span};
@@ -201,7 +202,7 @@ impl ClientFault<'_> {
             Self::Rejected(ref rejection) => rejection.describe(now),
             Self::DeadLetters { queue, count, by_bridge, advises_retry } => {
                 let queued = counted(count, "dead letter is queued", "dead letters are queued");
-                let word = argument(queue, "QUEUE");
+                let word = argument(&QueueKind::Named.broker_name(queue), "QUEUE");
                 let code = if by_bridge { "link_parked" } else { "dead_letters" };
                 let remedy = Remedy::new().run("To inspect them", format!("tidegate queue peek {word}")).run(
                     "After the fix, to return them to their queues",

@@ -41,7 +41,7 @@ impl UnpackFault<'_> {
                 )
                 .run("To list the sites", "tidegate status --all")
                 .run("To find a full session", "tidegate session list")
-                .run("To unpack dead letters afterwards", "tidegate queue move dead-letters");
+                .run("To unpack dead letters afterwards", "tidegate queue move '$queue/dead-letters'");
                 Diagnosis::new("unpack_failing", Warn, Blocked, headline)
                     .cause(format!("{}.", failing(first)))
                     .remedy(remedy)

@@ -44,7 +44,7 @@ export async function loadOverview({ params }) {
     columns(
       [!hasOutage(overview) && bridges(overview), queues(overview),
         overview.bridges.map((bridge) => ledger(bridge, `Ledger of ${bridge.name} since the start`))],
-      [preparedTransactions(overview), overview.unpack && unpacking(overview.unpack), senders(overview)]),
+      [preparedTransactions(overview), commands(overview), overview.unpack && unpacking(overview.unpack), senders(overview)]),
   ];
 }
 
@@ -164,6 +164,14 @@ const senders = ({ top }) => top.length > 0 && section('senders', 'Top publisher
       h('a', { href: link('device', one.client) }, shortened(one.client, 60)),
       h('div', { class: 'bar', style: `width:${Math.max(1, 100 * one.per_s / top[0].per_s)}%` })),
     h('span', { class: 'soft' }, rate(one.per_s))))));
+
+/** The commands of `[[delivery_report]]`, and their outcomes. @param {Overview} overview */
+const commands = ({ delivery_reports: reports }) => reports && section('commands', 'Commands since the start', properties([
+  ['Open', number(reports.open)],
+  ...Object.entries(reports.outcomes).map(([outcome, count]) => /** @type {[string, string]} */ ([`Reported as ${outcome}`, number(count)])),
+  reports.waiting > 0 && ['Reports not published yet', number(reports.waiting)],
+  reports.lost > 0 && ['Reports lost for lack of room', number(reports.lost)],
+]));
 
 /** @param {UnpackStatus} unpack */
 const unpacking = (unpack) => section('unpack', 'Unpacking since the start', properties([

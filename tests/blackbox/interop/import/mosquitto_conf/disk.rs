@@ -137,7 +137,8 @@ fn assert_dumps_are_dropped_and_readings_arrive(central: &Site, uplink: SocketAd
     }
     eventually("the problem", PATIENCE, || {
         let output = site.command("status").output;
-        let parts = ["dead-letters drops its oldest", "publishers are accepted", "queue purge dead-letters"];
+        let parts =
+            ["dead-letters drops its oldest", "publishers are accepted", "queue purge '$queue/dead-letters'"];
         let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
         if parts.iter().all(|part| words.contains(part)) { Ok(()) } else { Err(output) }
     });

@@ -1,3 +1,5 @@
+use tidegate_model::status::LoginHint;
+
 use super::*;
 
 #[test]
