@@ -1,7 +1,7 @@
 //! What other threads may know about a link: a copy that the link's task renews after each turn.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,6 +34,8 @@ pub struct LinkStatus {
     /// `None` until the first call of [`silence`](Self::silence).
     heard: Mutex<Option<Heard>>,
     account: SharedBudgetAccount,
+    /// Is notified when the link loses its connection.
+    outages: Arc<Notify>,
 }
 
 /// The link's inbound activity as of the last call of [`LinkStatus::silence`].
@@ -60,6 +62,12 @@ impl LinkStatus {
     #[must_use]
     pub fn with_account(self, account: SharedBudgetAccount) -> Self {
         Self { account, ..self }
+    }
+
+    /// Lets the link notify `outages` whenever it loses its connection.
+    #[must_use]
+    pub fn notifying(self, outages: Arc<Notify>) -> Self {
+        Self { outages, ..self }
     }
 
     /// The byte count and the data budget of the link's bridge.
@@ -166,7 +174,12 @@ impl LinkStatus {
 
     /// Changes the snapshot. Keep `change` short: readers wait for it.
     pub fn update(&self, change: impl FnOnce(&mut LinkSnapshot)) {
-        change(&mut self.lock());
+        let mut snapshot = self.lock();
+        let was_connected = snapshot.connected_since.is_some();
+        change(&mut snapshot);
+        if was_connected && snapshot.connected_since.is_none() {
+            self.outages.notify_one();
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, LinkSnapshot> {

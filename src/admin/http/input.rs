@@ -33,7 +33,7 @@ const INPUTS: [(&str, RouteInput); 18] = [
     ("POST /api/v1/queues/*/move", RouteInput::fields(&["to", "seen"]).selects_with("/queues/matching/move")),
     (
         "POST /api/v1/queues/*/purge",
-        RouteInput::fields(&["name", "seen"]).selects_with("/queues/matching/purge"),
+        RouteInput::fields(&["name", "seen", "snapshot"]).selects_with("/queues/matching/purge"),
     ),
     ("POST /api/v1/queues/*/import", RouteInput { has_lines: true, ..RouteInput::NONE }),
     ("POST /api/v1/bridges/*/grant", RouteInput::parameters(&["bytes"])),

@@ -38,7 +38,7 @@ pub(super) struct Entry {
     missed: Option<Box<[MissedQueue]>>,
     /// Whether the state has a wrong date, or an earlier run has left it online or missed by a queue.
     is_stale: bool,
-    timer: Option<Mono>,
+    pub(super) timer: Option<Mono>,
 }
 
 impl Entry {

@@ -138,6 +138,19 @@ impl Presence {
         self.topics.values().filter(|entry| entry.lacks_room).count() as u64
     }
 
+    /// Compares the entries with the connections and the totals. Returns the number of timers.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn check(&self, view: CoreView<'_>) -> usize {
+        let connections: usize = self.topics.values().map(|entry| entry.connections as usize).sum();
+        assert_eq!(connections, self.by_conn.len(), "I4: each connection counts for one state");
+        assert!(
+            self.by_conn.keys().all(|conn| view.sessions.by_conn().contains_key(conn)),
+            "I4: only open ones do"
+        );
+        assert_eq!(self.retained_bytes, self.topics.values().map(|entry| entry.retained_bytes).sum::<u64>());
+        self.topics.values().filter(|entry| entry.timer.is_some()).count()
+    }
+
     /// Deletes the oldest offline states until the topic's truth fits the states' share. Returns whether it does.
     fn make_room(&mut self, core: &mut impl StatePort, topic: &str, now: Now) -> bool {
         let (count_max, bytes_max) = core.view().limits.presence_share();

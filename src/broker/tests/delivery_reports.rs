@@ -222,7 +222,7 @@ fn an_expiry_is_reported_on_time_even_behind_a_valid_command() {
 }
 
 #[test]
-fn a_command_that_was_sent_is_unconfirmed_at_its_expiry_and_can_still_be_delivered() {
+fn a_command_that_was_sent_is_unconfirmed_at_its_expiry_and_is_not_sent_again() {
     let mut rig = site(limits());
     rig.sleeper("v", "v");
     rig.expiring_command("v", "open", 30);
@@ -230,8 +230,8 @@ fn a_command_that_was_sent_is_unconfirmed_at_its_expiry_and_can_still_be_deliver
     rig.lose(valve);
     rig.advance_secs(30);
     assert_eq!(rig.reports(), ["open v unconfirmed expired"]);
-    assert_eq!(rig.wake("v"), ["open"]);
-    assert_eq!(rig.reports(), ["open v delivered"]);
+    assert_eq!(rig.wake("v"), NONE);
+    assert_eq!(rig.reports(), NONE);
 }
 
 #[test]

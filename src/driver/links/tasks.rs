@@ -43,12 +43,17 @@ pub struct LinkRegistry {
     statuses: Arc<Mutex<Vec<Arc<LinkStatus>>>>,
     setups: Arc<Mutex<Vec<LinkSetup>>>,
     requests: mpsc::Sender<LinkTaskRequest>,
+    /// Is notified when any link loses its connection.
+    pub(crate) outages: Arc<tokio::sync::Notify>,
 }
 
 /// Creates the [`LinkRegistry`] for the broker thread, and the receiver of its requests for [`serve`].
 pub fn links_channel() -> (LinkRegistry, mpsc::Receiver<LinkTaskRequest>) {
     let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-    (LinkRegistry { statuses: Arc::default(), setups: Arc::default(), requests }, receiver)
+    (
+        LinkRegistry { statuses: Arc::default(), setups: Arc::default(), requests, outages: Arc::default() },
+        receiver,
+    )
 }
 
 impl LinkRegistry {
@@ -88,7 +93,9 @@ impl LinkRegistry {
             .into_iter()
             .map(|config| {
                 let account = accounts.entry(config.bridge().to_owned()).or_default().clone();
-                let status = Arc::new(LinkStatus::new(&config.name).with_account(account));
+                let status = Arc::new(
+                    LinkStatus::new(&config.name).with_account(account).notifying(Arc::clone(&self.outages)),
+                );
                 (config, status)
             })
             .collect();

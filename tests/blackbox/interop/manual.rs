@@ -115,6 +115,7 @@ fn stays_here(command: &str) -> bool {
         "tidegate fleet",
         "tidegate bridge test",
         "tidegate store forget",
+        " user-property deadline ",
         " --via ",
         " --cert ",
         "power-cut-test.py",

@@ -138,7 +138,7 @@ fn a_dead_letter_without_an_origin_can_be_moved_to_a_queue() {
     submit(&mut browser, "document.querySelector('.move form')", &[("to", "review")]);
     click(&mut browser, "Create and move");
 
-    shows(&mut browser, "Moved 1 message to review.");
+    shows(&mut browser, "Moved 1 message to the queue review.");
     assert!(gateway.run(&["queue", "peek", "review"]).output.contains("plant/a"));
 }
 

@@ -186,7 +186,7 @@ fn the_topic_of_a_queue_never_means_the_bridge_of_that_name() {
 
     move_to(&mut browser, "jobs", "$queue/datacenter");
     click(&mut browser, "Create and move");
-    shows(&mut browser, "Moved 3 messages to $queue/datacenter.");
+    shows(&mut browser, "Moved 3 messages to the queue datacenter.");
     go(&mut browser, "queues?find=$queue/data");
     shows(&mut browser, "1 queue with messages");
     shows(&mut browser, "datacenter named queue");

@@ -69,6 +69,7 @@ fn a_queue_that_has_room_again_is_a_past_loss_below_the_headline() {
     assert!(gateway.run(&["session", "end", "panel", "--yes"]).status.success());
     shows(&mut browser, "Local queues dropped 8 messages");
     headline_begins(&mut browser, "Serving local clients");
+    dash.disconnect().unwrap();
     assert!(gateway.run(&["session", "end", "dash", "--yes"]).status.success());
     shows(&mut browser, "The deleted queues dash and panel dropped 8 messages");
 
@@ -168,7 +169,7 @@ fn the_page_has_open_commands_and_their_outcomes_and_says_that_a_count_includes_
     browser.until(
         r"/Open\s+1\s+Reported as delivered\s+1/.test(document.querySelector('.commands')?.innerText)",
     );
-    sender.publish(&Message { expiry: Some(1), ..command }).unwrap();
+    sender.publish_all(vec![Message { expiry: Some(1), ..command }; 20], 1).unwrap();
     go(&mut browser, "queue/%24client%2Fvalve");
     shows(&mut browser, "Expired messages are not listed.");
 }

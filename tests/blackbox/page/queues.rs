@@ -71,10 +71,10 @@ fn one_click_purges_a_backlog_on_disk_although_a_device_publishes() {
     let reading = Message::new("plant/level", "21.5", 1);
     device.publish(&reading).unwrap();
     click(&mut browser, "Delete all");
-    shows(&mut browser, "The queue is empty");
+    shows(&mut browser, "Deleted 3,000 messages. 1 message remains: 1 arrived meanwhile.");
     assert_eq!(browser.value("state.error"), "");
     device.publish(&reading).unwrap();
-    await_messages(&gateway, "$bridge/dc", 1);
+    await_messages(&gateway, "$bridge/dc", 2);
     await_messages(&gateway, "$queue/jobs", 10);
 }
 

@@ -41,7 +41,8 @@ CALLS = [
         /api/v1/refused /api/v1/queues /api/v1/queues?sort=name&limit=1 /api/v1/queues/orders /api/v1/queues/orders/messages
         /api/v1/queues/dead-letters/messages /api/v1/queues/orders/export /api/v1/topics /api/v1/watch?filter=%23
         /api/v1/retained /api/v1/log /api/v1/config /api/v1/support /api/v1/users /api/v1/acl/explain?user=ann&topic=a
-        /api/v1/queues/dead-letters/groups /api/v1/queues/orders/messages?from=0&limit=1 /api/v1/bridges/up /api/v1/bridges/down
+        /api/v1/queues/dead-letters/groups /api/v1/queues/orders/count
+        /api/v1/queues/orders/messages?from=0&limit=1 /api/v1/bridges/up /api/v1/bridges/down
         /api/v1/clients?sort=messages&reverse=true&connected=true&link=false&user=pump&qos=1&offset=0
         /api/v1/queues?sort=oldest&reverse=true&find=r&empty=false&offset=1
         /queues /queues/peek?queue=orders /queues/matching/search?queue=orders&whole=true /transactions /store/stats /store/job /arguments

@@ -81,7 +81,7 @@ fn a_topic_rule_that_accepts_a_loss_holds_for_qos_0_too() {
         let (mut rig, device) =
             keeping(BrokerConfig { topic_rules: topic_rules.clone(), ..BrokerConfig::default() });
         rig.publish(device, topic, "reading", Qos::AtMostOnce, 0);
-        assert_eq!(rig.broker.messages_in("up"), Ok(1));
+        assert_eq!(rig.broker.messages_in(UP), Ok(1));
         rig.advance_millis(millis);
         rig.kill_and_restart(1);
         assert_eq!(rig.queue(UP).messages, expected, "{topic} after {millis} ms");

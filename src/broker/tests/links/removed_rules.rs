@@ -117,13 +117,13 @@ fn the_name_of_a_bridge_stands_for_the_queues_of_all_priorities() {
     let mut rig = Rig::new();
     rig.prepare(&with_urgent());
     rig.publish_to(&["a", "b/x", "a", "b/x"]);
-    assert_eq!([rig.peek("up"), rig.peek(UP)], [["1", "3", "0", "2"]; 2]);
-    assert_eq!([rig.peek("$bridge/up:normal"), rig.peek("up:high")], [["0", "2"], ["1", "3"]]);
-    assert_eq!(rig.move_all("up", Some("aside")), Ok(4));
-    assert_eq!(rig.move_all("aside", Some("up")), Ok(4));
-    assert_eq!(rig.peek("up:high"), ["1", "3"]);
+    assert_eq!(rig.peek(UP), ["1", "3", "0", "2"]);
+    assert_eq!([rig.peek("$bridge/up:normal"), rig.peek("$bridge/up:high")], [["0", "2"], ["1", "3"]]);
+    assert_eq!(rig.move_all(UP, Some("aside")), Ok(4));
+    assert_eq!(rig.move_all("aside", Some(UP)), Ok(4));
+    assert_eq!(rig.peek("$bridge/up:high"), ["1", "3"]);
     rig.prepare(&[]);
-    assert_eq!(rig.broker.delete_bridge_queue("up", rig.now()), Some(Ok(4)));
+    assert_eq!(rig.broker.delete_bridge_queue(UP, rig.now()), Some(Ok(4)));
 }
 
 #[test]

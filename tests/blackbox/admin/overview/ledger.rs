@@ -28,7 +28,7 @@ fn each_term_has_the_same_value_in_status_overview_and_metrics() {
     let expected = json!({
         "waiting_at_start": 2, "matched": 24, "moved_in": 3, "retained_resent": 0,
         "acknowledged": 3, "sent_qos0": 6, "waiting": 7, "dead_letters": 1, "expired": 0, "purged": 4, "moved_out": 3,
-        "no_subscribers": 0, "moved_back": 0,
+        "no_subscribers": 0, "moved_back": 0, "superseded": 0,
         "dropped": { "qos0_offline": 5 },
     });
     assert_eq!(ledger, expected);

@@ -252,7 +252,7 @@ fn an_open_connection_keeps_its_route_while_the_carrier_is_gone() {
     let script = "echo; read -r go; ip link set switch up; ip address add 192.0.2.9/24 dev switch; \
                   \"$0\" run --config tidegate.toml >log 2>&1 & \
                   read -r go; ip link set switch down; echo; read -r end; kill $!; wait";
-    let config = "data_dir = 'data'\n[[listener]]\nurl = 'mqtt://192.0.2.9'\nallow_anonymous = true\n\
+    let config = "store.data_dir = 'data'\n[[listener]]\nurl = 'mqtt://192.0.2.9'\nallow_anonymous = true\n\
                   allow_anonymous_remote = 'yes, anyone who reaches this address may connect'";
     std::fs::write(folder.path().join("tidegate.toml"), config).unwrap();
     let mut far = Command::new("unshare");

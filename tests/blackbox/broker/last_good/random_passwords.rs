@@ -103,9 +103,12 @@ fn admitted_by(text: &str) -> Logins {
 impl Site {
     fn start() -> Self {
         let url = format!("mqtts://127.0.0.1:{}", free_port());
-        let tls = "cert_file = 'server.pem'\nkey_file = 'server.key'\nclient_ca_file = 'ca.pem'\nuser_from_cert = 'cn'";
-        let config = format!("password_file = 'passwords'\n[[listener]]\nurl = '{url}'\n{tls}\n");
-        let (options, folder) = Place::new().file("passwords", "# nobody\n").config(&config).options();
+        let (options, folder) = Place::new().file("passwords", "# nobody\n").options();
+        let at = folder.path().display();
+        let options = options.config(&format!(
+            "[access]\nfailures_per_minute = 0\npassword_file = 'passwords'\n[[listener]]\nurl = '{url}'\n\
+             cert_file = '{at}/server.pem'\nkey_file = '{at}/server.key'\nclient_ca_file = '{at}/ca.pem'\nuser_from_cert = 'cn'"
+        ));
 
         let ca = Ca::new("tidegate test authority");
         ca.sign("server", folder.path());

@@ -38,11 +38,9 @@ fn a_generated_password_keeps_the_kind_of_hash_of_a_scram_user_and_of_mosquittos
     let Some(machine) = Machine::new() else { return };
     machine.write(ROOT, "home/old", &format!("old:$7$101${}${}==\n", "A".repeat(16), "A".repeat(86)));
     machine.run(ROOT, "echo typed | tidegate passwd --scram new ann", 0);
-    for (file, user, hash) in [
-        ("old", "ann", "$7$20000$"),
-        ("new", "ann", "$scram-sha-256$"),
-        ("new", "bob", "$argon2id$v=19$m=8,"),
-    ] {
+    for (file, user, hash) in
+        [("old", "ann", "$7$101$"), ("new", "ann", "$scram-sha-256$"), ("new", "bob", "$argon2id$v=19$m=8,")]
+    {
         let lines = machine.run(ROOT, &format!("tidegate passwd --generate {file} {user} && cat {file}"), 0);
         assert!(lines.contains(&format!("{user}:{hash}")), "{lines}");
     }

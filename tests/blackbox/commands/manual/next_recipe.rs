@@ -50,7 +50,7 @@ fn whole_bridges() -> Vec<String> {
 /// "Add a recipe" says.
 fn alarms_for(bridge: &str) -> String {
     let own = bridge.lines().find(|line| line.starts_with("remote_")).unwrap_or_default();
-    if bridge.contains("\"mqtt") && own.starts_with("remote_prefix") {
+    if bridge.contains("\"mqtt") && own.starts_with("remote_prefix") && !bridge.contains("last_value_only") {
         return ALARMS.to_owned();
     }
     ALARMS.replace("remote_prefix = \"%g/\"", own)

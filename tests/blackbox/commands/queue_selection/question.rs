@@ -9,7 +9,8 @@ fn ask(gateway: &Gateway, conditions: &[&str], count: &str) -> Desk {
     let question = unwrapped(&desk.shows(&["[y/N]"]));
     let overview: Value = serde_json::from_str(&gateway.get("/api/v1/overview").1).unwrap();
     let name = overview["gateway"]["name"].as_str().unwrap();
-    let expected = format!("delete {count} in \"dc\" on the gateway \"{name}\"?");
+    let queue = if overview["bridges"][0].is_null() { "dc" } else { "$bridge/dc" };
+    let expected = format!("delete {count} in \"{queue}\" on the gateway \"{name}\"?");
     assert!(question.contains(&expected), "{question}");
     desk
 }

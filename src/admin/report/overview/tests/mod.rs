@@ -437,7 +437,7 @@ fn a_full_disk_comes_before_a_link_that_is_away() {
     assert_eq!(overview.health.problems[0].code, "disk_full");
     let text = &overview.health.text;
     assert!(
-        text.starts_with("Delivery continues, but long queues get no more room")
+        text.starts_with("Queued messages can still leave, but long queues get no more room")
             && !text.contains("has room for"),
         "{text}"
     );

@@ -12,7 +12,7 @@ fn closes_within_a_second_of_a_rejection_count_against_the_first_rejected_filter
             let mut session = MqttClient::new(config(3));
             for at in closes {
                 let (_, subscribe) = resume(&mut session, 0);
-                answer(&mut session, &subscribe.unwrap(), &[1, 0x87, 0x87]);
+                answer_until_rejection(&mut session, subscribe.unwrap());
                 if sends_disconnect {
                     receive(&mut session, &[0xe0, 2, 0x87, 0], *at);
                 }
@@ -20,9 +20,23 @@ fn closes_within_a_second_of_a_rejection_count_against_the_first_rejected_filter
             }
             let (outcomes, subscribe) = resume(&mut session, 0);
             assert_eq!(rejected_filters(&outcomes), left_out, "{closes:?}");
-            assert!(subscribe.unwrap().ends_with(b"down/2\x1d"));
+            let rejected = answer_until_rejection(&mut session, subscribe.unwrap());
+            assert!(has_filter(&rejected, if left_out.is_empty() { "down/1" } else { "down/2" }));
         }
     }
+}
+
+/// Grants `down/0` and no other filter. Returns the first SUBSCRIBE that has another.
+fn answer_until_rejection(session: &mut MqttClient, subscribe: Vec<u8>) -> Vec<u8> {
+    let filters = [("down/0", 1), ("down/1", 0x87), ("down/2", 0x87)].into_iter();
+    let codes: Vec<u8> =
+        filters.filter(|(name, _)| has_filter(&subscribe, name)).map(|(_, code)| code).collect();
+    answer(session, &subscribe, &codes);
+    if codes != [1] {
+        return subscribe;
+    }
+    let (_, next) = written(session).pop().unwrap();
+    answer_until_rejection(session, next)
 }
 
 #[test]

@@ -11,7 +11,6 @@ const PUMP: &str =
 #[test]
 fn a_command_in_time_and_a_firmware_arrive_and_a_late_command_does_not() {
     let sender_acl = manual_block(COMMANDS, "user sender");
-    let in_rule = manual_block(COMMANDS, "filter = \"+/commands/#\"");
     let deadline = manual_block(COMMANDS, "deadline_property");
     let firmware = manual_block(COMMANDS, "%g-firmware");
     let in_time = manual_block(COMMANDS, "user-property deadline").replace("+30 seconds", "+1 hour");
@@ -29,8 +28,7 @@ sudo systemctl restart mosquitto
 ```sh
 # On the gateway
 sed -i '/^mark_path = false/d' /etc/tidegate/tidegate.toml
-echo '{in_rule}
-{deadline}' >>/etc/tidegate/tidegate.toml
+echo '{deadline}' >>/etc/tidegate/tidegate.toml
 mkdir -p /etc/tidegate/conf.d
 echo '{firmware}' >/etc/tidegate/conf.d/firmware.toml
 test "$(sudo tidegate check 2>&1 | grep -c 'sends back')" = 0
