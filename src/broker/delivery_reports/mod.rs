@@ -172,9 +172,14 @@ impl DeliveryReports {
         }
     }
 
-    /// Follows a message from a group's queue into that of a member.
-    pub(crate) fn on_moved(&mut self, from: Place, to: Place, queues: &Queues, journal: &mut Journal) {
-        let Some(number) = self.places.remove(&from) else { return };
+    /// Takes the report from a message that leaves a group's queue for that of a member. Returns its number.
+    pub(crate) fn detach(&mut self, from: Place) -> Option<u64> {
+        self.places.remove(&from)
+    }
+
+    /// Gives a [detached](Self::detach) report to its message at the new place.
+    pub(crate) fn attach(&mut self, number: Option<u64>, to: Place, queues: &Queues, journal: &mut Journal) {
+        let Some(number) = number else { return };
         let Some(open) = self.open.get_mut(&number) else { return };
         open.place = to;
         open.copy.put_row(number, open_state(to, queues), journal);
@@ -335,6 +340,10 @@ impl DeliveryReports {
         for (number, OpenCopy { place, .. }) in &self.open {
             assert_eq!(self.places[place], *number, "I4: an open copy is found by its place");
             assert!(place.1 < queues[place.0].tail(), "I6: an open copy has joined its queue");
+        }
+        for key in BTreeSet::from_iter(self.places.keys().map(|(key, _)| *key)) {
+            let seqs = self.places.range((key, 0)..(key, Seq::MAX)).map(|((_, seq), _)| *seq);
+            assert!(queues[key].may_hold(seqs), "I6: the message of each open report is still queued");
         }
     }
 }

@@ -3,7 +3,6 @@
 use tidegate_model::Mono;
 
 use super::Dispatcher;
-use crate::queue::DiscardCause;
 
 impl Dispatcher {
     /// The number of page requests that the store has not completed yet.
@@ -18,8 +17,9 @@ impl Dispatcher {
     /// Drops the first waiting message of each bridge queue without counting it in the ledger.
     pub(crate) fn drop_uncounted(&mut self) {
         for (_, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.ledger().is_some()) {
-            let lost =
-                queue.without_ledger(|queue| queue.discard(&mut self.budget, DiscardCause::Purged, |_| true));
+            let lost = queue.without_ledger(|queue| {
+                queue.discard(&mut self.budget, tidegate_model::Outflow::Purged, |_| true)
+            });
             if lost.is_some() {
                 self.stats.purged += 1;
             }

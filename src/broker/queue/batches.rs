@@ -57,13 +57,19 @@ impl Queue {
     /// Tells the journal that the message `seq` is settled. `seq` is 0 if it was handed out before the queue
     /// was stored. Returns whether the message was removed from the open batch, so that it is never written.
     #[inline(always)]
-    pub(crate) fn settle_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) -> bool {
+    pub(crate) fn settle_in(
+        &mut self,
+        journal: &mut Journal,
+        seq: Seq,
+        size: u32,
+        must_be_written: bool,
+    ) -> bool {
         let Some(id) = self.id else { return false };
         if seq == 0 {
             return false;
         }
         self.record_settled_during_read(seq);
-        let may_leave_out = self.is_persistent() && seq < self.stored_to + LEFT_OUT_MAX;
+        let may_leave_out = !must_be_written && self.is_persistent() && seq < self.stored_to + LEFT_OUT_MAX;
         if may_leave_out && journal.cancel(&mut self.marks, id, seq) {
             // Restart the run of unwritten messages at the tail if the store has no unsettled message of this queue.
             if self.messages == journal.unsubmitted(&self.marks) {
@@ -71,7 +77,8 @@ impl Queue {
             }
             return true;
         }
-        self.settle_stored_in(journal, seq, size);
+        self.stored_to = self.stored_to.max(seq + 1);
+        journal.settle(&mut self.marks, id, seq, size);
         false
     }
 
@@ -82,18 +89,6 @@ impl Queue {
                 self.settled_during_read = None;
             }
         }
-    }
-
-    /// Like [`settle_in`](Self::settle_in), but never removes the message from the open batch. This is for a
-    /// message that continues in another queue.
-    pub(crate) fn settle_stored_in(&mut self, journal: &mut Journal, seq: Seq, size: u32) {
-        let Some(id) = self.id else { return };
-        if seq == 0 {
-            return;
-        }
-        self.record_settled_during_read(seq);
-        self.stored_to = self.stored_to.max(seq + 1);
-        journal.settle(&mut self.marks, id, seq, size);
     }
 }
 
@@ -113,7 +108,7 @@ mod tests {
         let settled = |queue: &mut Queue, journal: &mut Journal, count: usize| {
             queue.begin_read();
             for seq in 1..=count as Seq {
-                queue.settle_stored_in(journal, seq, 1);
+                queue.settle_in(journal, seq, 1, true);
             }
             queue.end_read().map(|gone| gone.len())
         };

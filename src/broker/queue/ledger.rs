@@ -10,8 +10,8 @@ use tidegate_model::bridge::ledger::{Inflow, Ledger};
 use tidegate_model::bridge::topic_flag::TopicFlagRules;
 use tidegate_model::{DropCause, Message, Outflow, Qos};
 
+use super::Queue;
 use super::overflow::OverflowOutcome;
-use super::{DiscardCause, Queue};
 
 /// The ledger of a bridge's queue.
 #[derive(Debug, Default)]
@@ -20,18 +20,6 @@ pub(super) struct LedgerAccount {
     /// Unqueued messages that the bridge has not reported on.
     unqueued: u64,
     last_value_only: Option<TopicFlagRules>,
-}
-
-impl From<DiscardCause> for Outflow {
-    fn from(discard: DiscardCause) -> Self {
-        match discard {
-            DiscardCause::Expired => Self::Expired,
-            DiscardCause::Full(cause) => Self::Dropped(cause),
-            DiscardCause::Moved => Self::MovedOut,
-            DiscardCause::Purged => Self::Purged,
-            DiscardCause::Denied => Self::Dropped(DropCause::Denied),
-        }
-    }
 }
 
 impl Queue {

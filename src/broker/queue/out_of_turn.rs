@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use tidegate_model::Seq;
+use tidegate_model::{Outflow, Seq};
 
 use super::cache::{MemoryBudget, QueueEntry};
-use super::{DiscardCause, PageLoadState, Queue};
+use super::left::LeftMessage;
+use super::{PageLoadState, Queue};
 
 /// The sequence numbers to ignore in a loaded page, because their messages were handed out of turn.
 #[derive(Debug, Default)]
@@ -88,22 +89,29 @@ impl Queue {
         is_in_cache || ((self.loaded_to..self.tail).contains(&seq) && !self.is_taken(seq))
     }
 
-    /// Discards the message `seq`, which waits beyond the cache. Returns `false` if it does not wait there.
+    /// Whether all these messages can still be in the queue: those that do not wait must be in flight or postponed.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn may_hold(&self, seqs: impl Iterator<Item = Seq>) -> bool {
+        let elsewhere =
+            u64::from(self.unsettled) + self.postponed.as_ref().map_or(0, |postponed| postponed.messages);
+        seqs.filter(|seq| !self.waits(*seq)).count() as u64 <= elsewhere
+    }
+
+    /// Discards the message `seq`, if it waits beyond the cache.
     pub(crate) fn discard_beyond(
         &mut self,
         seq: Seq,
         size: u32,
-        cause: DiscardCause,
+        outflow: Outflow,
         budget: &mut MemoryBudget,
-    ) -> bool {
+    ) -> Option<LeftMessage> {
         if self.is_volatile() || seq < self.loaded_to || !self.waits(seq) {
-            return false;
+            return None;
         }
         // Mark the message as taken, so that a page that is being loaded does not bring it back.
         self.take_out_of_turn(seq);
         self.unsettled -= 1;
-        self.leave(size, cause.into(), budget);
-        true
+        Some(self.leave(seq, size, outflow, budget).written())
     }
 
     /// Starts to record settled messages until [`end_read`](Self::end_read), while a page is read for an

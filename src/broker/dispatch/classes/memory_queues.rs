@@ -14,7 +14,7 @@ use super::TopicStorage;
 use crate::dispatch::Dispatcher;
 use crate::queue::cache::{QueueEntry, added_memory};
 use crate::queue::group::{Group, Member};
-use crate::queue::{DiscardCause, Queue, QueueOwner};
+use crate::queue::{Queue, QueueOwner};
 use crate::router::{Route, Sink};
 use crate::session::OutgoingMessage;
 use crate::session::in_flight::RedeliveryCopy;
@@ -105,12 +105,7 @@ impl Dispatcher {
             // Check only the ACL again, not the routing: a queued message leaves from this queue, even if new
             // ones on its topic now join another queue of the bridge.
             if !self.sessions[session].may_receive(&front.message) {
-                self.stats.dropped_denied += 1;
-                if let Some(entry) =
-                    self.queues[queue].discard(&mut self.budget, DiscardCause::Denied, |_| true)
-                {
-                    self.reports.on_left((queue, entry.seq), DiscardCause::Denied.into(), &mut self.journal);
-                }
+                self.drop_denied(queue);
                 continue;
             }
             self.hand_out_in_memory(session, queue);
@@ -146,9 +141,7 @@ impl Dispatcher {
     /// Frees memory by dropping the oldest quarter of the largest unstored queue, but only if that queue is
     /// for topics with the durability `memory`. Returns `false` otherwise.
     pub(in crate::dispatch) fn reclaim_in_memory(&mut self) -> bool {
-        let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
-        let largest = volatile.map(|(key, queue)| (queue.cache_memory(), key)).max();
-        let Some((memory, key)) = largest else { return false };
+        let Some((memory, key)) = self.largest_volatile() else { return false };
         if memory == 0 || !self.owners().is_in_memory(&self.queues[key]) {
             return false;
         }
@@ -158,5 +151,29 @@ impl Dispatcher {
             }
         }
         true
+    }
+
+    /// Drops the newest quarter of the largest memory-only queue, to make room for the queue `needy`. Returns
+    /// `false`, and drops nothing, if `needy` is itself large or the largest.
+    pub(in crate::dispatch) fn drop_from_largest(&mut self, needy: QueueKey) -> bool {
+        // Drop nothing for a queue that is large itself: a slow client must not cost another one its messages.
+        if self.queues[needy].cache_memory() >= self.budget.bytes_max() / 16 {
+            return false;
+        }
+        let Some((memory, key)) = self.largest_volatile().filter(|(_, key)| *key != needy) else {
+            return false;
+        };
+        while self.queues[key].cache_memory() > memory / 4 * 3
+            && let Some(left) = self.queues[key].discard_newest(&mut self.budget)
+        {
+            self.exit(key, left);
+        }
+        true
+    }
+
+    /// The memory-only queue that takes the most memory, after that memory.
+    fn largest_volatile(&self) -> Option<(usize, QueueKey)> {
+        let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
+        volatile.map(|(key, queue)| (queue.cache_memory(), key)).max()
     }
 }

@@ -1,14 +1,14 @@
 //! The ways out of [`RedeliveryDelays`](super::delays::RedeliveryDelays): back into a named queue, to a durable
 //! subscription, or out of the queue for a limit or an operator.
 
-use tidegate_model::status::UndeliveredCause;
+use tidegate_model::{DropCause, Outflow};
 use tidegate_model::{Mono, Now, QueueKey, Seq, SessionKey};
 
 use crate::dispatch::classes::is_memory_group;
 use crate::dispatch::{CoreView, Dispatcher, Timer};
 use crate::journal::CommitPoint;
+use crate::queue::QueueOwner;
 use crate::queue::cache::QueueEntry;
-use crate::queue::{DiscardCause, QueueOwner};
 use crate::session::OutgoingMessage;
 use crate::session::in_flight::RedeliveryCopy;
 
@@ -79,13 +79,9 @@ impl Dispatcher {
                 &redelivery_copy.options,
                 now.wall,
             ) {
-                self.stats.dropped_expired += 1;
-                self.record_undelivered(key, UndeliveredCause::Expired, 1);
-                self.discard_delayed(key, seq, DiscardCause::Expired);
+                self.discard_delayed(key, seq, Outflow::Expired);
             } else if !self.sessions[session].may_receive(&redelivery_copy.message) {
-                self.stats.dropped_denied += 1;
-                self.record_undelivered(key, UndeliveredCause::Denied, 1);
-                self.discard_delayed(key, seq, DiscardCause::Denied);
+                self.discard_delayed(key, seq, Outflow::Dropped(DropCause::Denied));
             } else if self.sessions[session]
                 .takes(redelivery_copy.message.size(), self.limits.inflight_bytes_max)
             {
@@ -117,7 +113,7 @@ impl Dispatcher {
     }
 
     /// Removes the message `seq` from its queue and from the store. Returns `false` if it is not delayed.
-    pub(crate) fn discard_delayed(&mut self, key: QueueKey, seq: Seq, cause: DiscardCause) -> bool {
+    pub(crate) fn discard_delayed(&mut self, key: QueueKey, seq: Seq, outflow: Outflow) -> bool {
         // Resume a queue that this message has blocked by a timer, not at once: the caller can be in the middle
         // of a publish.
         let was_blocked = self.delays.is_blocked(key);
@@ -126,11 +122,9 @@ impl Dispatcher {
             self.timers.set(Mono(0), Timer::Resume(key));
         }
 
-        let queue = &mut self.queues[key];
-        queue.discard_handed_out(&redelivery_copy.message, cause, &mut self.budget);
-        queue.settle_stored_in(&mut self.journal, seq, redelivery_copy.message.size());
-        self.reports.on_left((key, seq), cause.into(), &mut self.journal);
-        self.groups.forget_message(queue, seq);
+        let left =
+            self.queues[key].discard_handed_out(seq, &redelivery_copy.message, outflow, &mut self.budget);
+        self.exit(key, left.written());
         true
     }
 

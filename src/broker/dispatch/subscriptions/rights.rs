@@ -1,13 +1,12 @@
 //! Applies what [`access`](super::access) decides to sessions and their queues.
 
 use tidegate_access::policy::AccessRules;
-use tidegate_model::status::UndeliveredCause;
 use tidegate_model::topic::Filter;
+use tidegate_model::{DropCause, Outflow, QueueKey};
 use tidegate_model::{Now, SessionKey, SharedSort};
 
 use super::access::AccessControl;
 use crate::dispatch::Dispatcher;
-use crate::queue::DiscardCause;
 
 impl Dispatcher {
     /// Puts new access rules into force, and recomputes the rights of every session.
@@ -53,16 +52,20 @@ impl Dispatcher {
         true
     }
 
-    /// Drops the first message of the session's queue, which the ACL no longer lets its client read.
+    /// Drops the first message of a session's queue, which the ACL no longer lets its client read.
+    pub(in crate::dispatch) fn drop_denied(&mut self, key: QueueKey) {
+        let denied = Outflow::Dropped(DropCause::Denied);
+        if let Some((_, left)) = self.queues[key].discard(&mut self.budget, denied, |_| true) {
+            self.exit(key, left);
+        }
+    }
+
+    /// As [`drop_denied`](Self::drop_denied) for the session's own queue, whose first message may await a resend.
     pub(in crate::dispatch) fn drop_denied_front(&mut self, key: SessionKey) {
-        let session = &mut self.sessions[key];
-        let own = session.queue();
-        let queue = &mut self.queues[own];
-        let Some(entry) = queue.discard(&mut self.budget, DiscardCause::Denied, |_| true) else { return };
-        session.cancel_resend(entry.seq, &mut self.journal);
-        self.stats.dropped_denied += 1;
-        queue.settle_in(&mut self.journal, entry.seq, entry.message.size());
-        self.reports.on_left((own, entry.seq), DiscardCause::Denied.into(), &mut self.journal);
-        self.record_undelivered(own, UndeliveredCause::Denied, 1);
+        let own = self.sessions[key].queue();
+        if let Some(front) = self.queues[own].front() {
+            self.sessions[key].cancel_resend(front.seq, &mut self.journal);
+        }
+        self.drop_denied(own);
     }
 }

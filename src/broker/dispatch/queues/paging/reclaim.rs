@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use tidegate_model::QueueKey;
 
-use crate::BrokerStats;
 use crate::queue::cache::MemoryBudget;
 use crate::queue::group::table::Groups;
 use crate::queue::table::Queues;
@@ -72,25 +71,4 @@ fn trim(queue: &mut Queue, groups: &mut Groups, cut: impl FnOnce(&mut Queue)) {
     if let Some(group) = queue.owner().group() {
         groups[group].rescan_trimmed(queue.spilled_from()..=last);
     }
-}
-
-/// Drops the newest quarter of the largest memory-only queue, to make room for the queue `needy`. Returns
-/// `false`, and drops nothing, if `needy` is itself large or the largest.
-pub(crate) fn drop_from_largest(
-    queues: &mut Queues,
-    needy: QueueKey,
-    budget: &mut MemoryBudget,
-    stats: &mut BrokerStats,
-) -> bool {
-    // Drop nothing for a queue that is large itself: a slow client must not cost another one its messages.
-    if queues[needy].cache_memory() >= budget.bytes_max() / 16 {
-        return false;
-    }
-    let volatile = queues.iter().filter(|(_, queue)| queue.is_volatile());
-    let largest = volatile.map(|(key, queue)| (queue.cache_memory(), key)).max();
-    let Some((cache_bytes, key)) = largest.filter(|(_, key)| *key != needy) else { return false };
-    while queues[key].cache_memory() > cache_bytes / 4 * 3 && queues[key].discard_newest(budget) {
-        stats.dropped_oldest += 1;
-    }
-    true
 }
