@@ -29,10 +29,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use tidegate_model::api::SubscribeFilter;
 use tidegate_model::bridge::path::is_looping;
-use tidegate_model::bridge::priority::PriorityFilter;
-use tidegate_model::bridge::topic_flag::TopicFlagRules;
 use tidegate_model::bridge::{BRIDGE_PREFIX, FLEET_REQUEST_TOPIC, is_own_state};
 use tidegate_model::{Message, Mono, SessionKey};
 
@@ -46,6 +43,8 @@ use remote_requests::{REQUEST_BYTES_MAX, RemoteRequest, RemoteRequests};
 use saved_state::SavedBridgeStates;
 use sharding::ShardedBridges;
 use waiting_rejections::WaitingRejections;
+
+pub use crate::dispatch::bridges::sessions::LinkSessionConfig;
 
 /// What the broker keeps for bridges, beside their sessions and queues.
 #[derive(Debug, Default)]
@@ -65,33 +64,6 @@ pub struct BridgeServices {
     gateway: Option<Arc<str>>,
     /// Messages that clients published and that had passed this gateway before.
     came_back: u64,
-}
-
-/// The configuration of one session of a bridge. In a list, the session with the bridge's own name comes
-/// first.
-#[derive(Clone, Debug)]
-pub struct LinkSessionConfig {
-    /// The session's client ID.
-    pub client_id: Arc<str>,
-    /// The session's subscriptions, each filter once.
-    pub filters: Vec<SubscribeFilter>,
-    /// Messages that match these filters do not join the session's queue.
-    pub exclusions: Vec<String>,
-    /// Set if the bridge's rules have other priorities than the session's.
-    pub priority: Option<PriorityFilter>,
-    /// If set, the session gets new messages only while the bridge's last
-    /// [`Lead`](tidegate_model::LinkCommand::Lead) has this value.
-    pub live: Option<bool>,
-    /// The topics on which QoS 0 messages are queued, if any.
-    pub keep_qos0: Option<TopicFlagRules>,
-    /// The topics on which a retained message that the bridge misses is no loss.
-    pub last_value_only: Option<TopicFlagRules>,
-    /// The topics whose messages are queued without a promise, if any.
-    pub best_effort: Option<TopicFlagRules>,
-    /// Whether the session's messages get a message ID.
-    pub sends_ids: bool,
-    /// Whether the session's messages leave only over an unmetered link.
-    pub needs_unmetered: bool,
 }
 
 /// Messages that wait for a bridge which is no longer configured.

@@ -18,7 +18,7 @@ use tidegate_model::{Now, Priority, Seq, SessionKey, SharedSort, topic};
 
 use super::{BridgeServices, LinkSessionConfig};
 use crate::dispatch::{Dispatcher, Timer};
-use crate::operate::{PageReader, SearchCondition};
+use crate::page_reader::PageReader;
 use crate::placement::bridge_name;
 use crate::queue::unmatched::OutFilters;
 use crate::queue::{QueueOwner, QueueRef};
@@ -99,8 +99,7 @@ impl BridgeServices {
             }
             return;
         };
-        let pause = match reader.stored_part(dispatcher, counted.key, range, &SearchCondition::default(), now)
-        {
+        let pause = match reader.stored_part(dispatcher, counted.key, range, None, now) {
             Some(part) if part.is_unavailable => FILE_UNAVAILABLE_MILLIS,
             Some(part) => {
                 dispatcher.count_unmatched(counted.key, &part.entries, part.next);

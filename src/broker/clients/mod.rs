@@ -11,5 +11,4 @@ mod logins;
 mod publish;
 mod replay;
 mod subscribe;
-pub(crate) mod verbose;
 mod waiting;

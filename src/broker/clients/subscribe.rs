@@ -6,8 +6,8 @@ use tidegate_model::storage::RowSpace;
 use tidegate_model::topic::{self, Filter};
 use tidegate_model::{ClientEvent, GroupKey, Now, ReplyTag, SessionKey, SubscribeOptions};
 
-use super::verbose;
 use crate::Broker;
+use crate::dispatch::observe::verbose;
 use crate::dispatch::publish::backpressure::CommandOutcome;
 use crate::journal::CommitPoint;
 use crate::session::rows::{encode_subscription, numbered_key};

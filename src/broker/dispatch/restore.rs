@@ -1,5 +1,6 @@
 //! The core's share of a start. `recovery` has the order of the steps.
 
+use tidegate_model::message::BadRecord;
 use tidegate_model::storage::RowSpace;
 use tidegate_model::storage::indexed_headers::IndexedHeaders;
 use tidegate_model::{DeliveryId, Now, QueueId, QueueKey, Seq, SessionKey, SharedSort};
@@ -9,6 +10,24 @@ use crate::journal::CommitPoint;
 use crate::queue::QueueRef;
 use crate::session::in_flight::{AwaitedAck, DeliverySlot, RedeliveryCopy};
 use crate::session::owner_rows;
+use crate::session::rows::BadRow;
+
+/// Why a recovered state cannot be restored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestoreError {
+    /// A row does not decode.
+    #[error("{0}")]
+    Row(#[from] BadRow),
+    /// A retained message does not decode.
+    #[error("retained message: {0}")]
+    Retained(#[from] BadRecord),
+    /// A row's key is not valid text.
+    #[error("a key of {0:?} is not UTF-8")]
+    Key(RowSpace),
+    /// A session or a shared subscription without its queue.
+    #[error("queue {0} is missing")]
+    MissingQueue(u32),
+}
 
 impl Dispatcher {
     /// Restores a row of [`RowSpace::Broker`], if it is one of the core's. Others, and those that a newer release

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use tidegate_model::api::OperateError;
 use tidegate_model::limits::DEAD_LETTERS;
 use tidegate_model::message::dead_letter::{CLIENT, DETAIL, ORIGIN, REASON};
 use tidegate_model::rejections::RejectionCause;
@@ -17,7 +18,6 @@ use crate::demand::DiskClaim;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::named::dead_letters::{DeadLetterReason, dead_letter, property};
 use crate::dispatch::publish::backpressure::WaitPolicy;
-use crate::operate::OperateError;
 
 /// Longest reason in a dead letter, in bytes.
 const DETAIL_BYTES_MAX: usize = 512;

@@ -4,7 +4,7 @@ pub(crate) mod alarms;
 pub(crate) mod ids;
 pub(crate) mod keep_qos0;
 pub(crate) mod ledgers;
-mod sessions;
+pub(crate) mod sessions;
 
 use smallvec::SmallVec;
 use tidegate_model::api::OutflowReport;

@@ -1,14 +1,44 @@
 //! The steps that make the session of a bridge follow its configuration: its rules, exclusions and shards.
 
-use tidegate_model::api::RetainHandling;
+use std::sync::Arc;
+
+use tidegate_model::api::{RetainHandling, SubscribeFilter};
+use tidegate_model::bridge::priority::PriorityFilter;
+use tidegate_model::bridge::topic_flag::TopicFlagRules;
 use tidegate_model::{Now, Priority, QueueKey, Seq, SessionExpiry, SessionKey, topic};
 
-use crate::bridges::LinkSessionConfig;
 use crate::dispatch::{Dispatcher, Timer};
 use crate::placement::Placement;
 use crate::queue::cache::QueueEntry;
 use crate::queue::unmatched::OutFilters;
 use crate::session::share::BridgeShare;
+
+/// The configuration of one session of a bridge. In a list, the session with the bridge's own name comes
+/// first.
+#[derive(Clone, Debug)]
+pub struct LinkSessionConfig {
+    /// The session's client ID.
+    pub client_id: Arc<str>,
+    /// The session's subscriptions, each filter once.
+    pub filters: Vec<SubscribeFilter>,
+    /// Messages that match these filters do not join the session's queue.
+    pub exclusions: Vec<String>,
+    /// Set if the bridge's rules have other priorities than the session's.
+    pub priority: Option<PriorityFilter>,
+    /// If set, the session gets new messages only while the bridge's last
+    /// [`Lead`](tidegate_model::LinkCommand::Lead) has this value.
+    pub live: Option<bool>,
+    /// The topics on which QoS 0 messages are queued, if any.
+    pub keep_qos0: Option<TopicFlagRules>,
+    /// The topics on which a retained message that the bridge misses is no loss.
+    pub last_value_only: Option<TopicFlagRules>,
+    /// The topics whose messages are queued without a promise, if any.
+    pub best_effort: Option<TopicFlagRules>,
+    /// Whether the session's messages get a message ID.
+    pub sends_ids: bool,
+    /// Whether the session's messages leave only over an unmetered link.
+    pub needs_unmetered: bool,
+}
 
 impl Dispatcher {
     /// Finds or creates the session of `link`, and says which messages it queues.

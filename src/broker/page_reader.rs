@@ -10,11 +10,12 @@ use std::sync::Arc;
 use tidegate_model::message::skip_condition::SegmentSkipCondition;
 use tidegate_model::{Mono, Now, Page, PageRequest, QueueId, QueueKey, Seq, SharedSort};
 
-use super::{OPERATE_BYTES_MAX, SearchCondition};
 use crate::dispatch::{CoreView, Dispatcher};
 use crate::queue::cache::QueueEntry;
 use crate::queue::{Queue, QueueOwner, QueueRef};
 
+/// The most bytes of one part, and of the messages that one call moves.
+pub(crate) const PART_BYTES_MAX: u64 = 256 << 10;
 /// The most messages of one part.
 const PART_MESSAGES_MAX: u32 = 512;
 /// After so many milliseconds an uncollected page no longer keeps other readers waiting.
@@ -67,11 +68,12 @@ impl PageReader {
         dispatcher: &mut Dispatcher,
         key: QueueKey,
         range: Range<Seq>,
-        condition: &SearchCondition,
+        condition: Option<SegmentSkipCondition>,
         now: Now,
     ) -> Option<QueuePart> {
         let queue = dispatcher.queues.reference(key);
-        let skip_condition = skip_condition_of(dispatcher.view(), condition).map(Arc::new);
+        let skip_condition =
+            condition.filter(|it| it.is_valid_with(dispatcher.view().calendar)).map(Arc::new);
         if let Some(pending) = &mut self.pending {
             let is_same_request = pending.queue == queue
                 && pending.from == range.start
@@ -113,7 +115,7 @@ impl PageReader {
         dispatcher.load_past_consumers(PageRequest {
             queue: id,
             from,
-            bytes_max: OPERATE_BYTES_MAX as u32,
+            bytes_max: PART_BYTES_MAX as u32,
             messages_max: PART_MESSAGES_MAX,
             skip_condition: skip_condition.clone(),
             is_browse: true,
@@ -125,7 +127,7 @@ impl PageReader {
 }
 
 /// The first part of `range` of a queue in memory, with what is in flight.
-pub(super) fn memory_part(view: CoreView<'_>, key: QueueKey, range: Range<Seq>) -> QueuePart {
+pub(crate) fn memory_part(view: CoreView<'_>, key: QueueKey, range: Range<Seq>) -> QueuePart {
     let first = view.next_queued(key, range.start);
     let queued = std::iter::successors(first, |last| view.next_queued(key, last.seq + 1));
     let mut entries: Vec<QueueEntry> = queued.take(PART_MESSAGES_MAX as usize).collect();
@@ -140,11 +142,6 @@ pub(super) fn memory_part(view: CoreView<'_>, key: QueueKey, range: Range<Seq>) 
     entries.retain(|entry| (range.start..next).contains(&entry.seq));
     entries.shared_sort_by_key(|entry| entry.seq);
     QueuePart { entries, next, is_unavailable: false }
-}
-
-/// The part of `condition` that the store can use to skip messages.
-fn skip_condition_of(view: CoreView<'_>, condition: &SearchCondition) -> Option<SegmentSkipCondition> {
-    condition.skip_condition().filter(|skip_condition| skip_condition.is_valid_with(view.calendar))
 }
 
 /// What a page holds below `end`, without what is `gone` since it was asked for.
