@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use tidegate_model::api::SavedStateKind;
 use tidegate_model::bridge::{BRIDGE_PREFIX, is_fleet_response};
-use tidegate_model::status::ForwardedQueue;
-use tidegate_model::status::{BridgeStatus, LinkSnapshot, UpstreamsStatus};
+use tidegate_model::status::{BridgeStatus, ForwardedQueue, LinkSnapshot, UpstreamsStatus};
 use tidegate_model::{ConnId, DeliveryOptions, DropCause, Message, Now, SessionKey, Wall};
 
 use super::BridgeServices;
@@ -143,7 +142,7 @@ impl Broker {
         names
     }
 
-    /// Gives a bridge the response to a [remote request](super::remote_requests). It is lost if the central
+    /// Gives a bridge the response to a [remote request](RemoteRequest). It is lost if the central
     /// broker is offline. Its topic begins with `FLEET_RESPONSE_PREFIX`.
     pub fn respond_to_request(&mut self, link: &str, response: &Message) {
         let sessions = self.view().sessions;

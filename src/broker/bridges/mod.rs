@@ -12,14 +12,12 @@
 //! | `postponed` | messages that a central broker rejects |
 //! | `waiting_rejections` | those of them whose dead letters wait for disk space |
 //! | [`saved_state`] | what a bridge needs at its next start |
-//! | [`remote_requests`] | requests of the central broker to the gateway itself |
 
 mod api;
 mod demand;
 mod first_jobs;
 mod postponed;
 mod prepare;
-pub mod remote_requests;
 pub mod saved_state;
 pub mod sharding;
 pub mod unmatched;
@@ -29,6 +27,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use heapless::Deque;
 use tidegate_model::bridge::path::is_looping;
 use tidegate_model::bridge::{BRIDGE_PREFIX, FLEET_REQUEST_TOPIC, is_own_state};
 use tidegate_model::{Message, Mono, SessionKey};
@@ -39,12 +38,16 @@ use crate::session::Session;
 use crate::session::table::Sessions;
 use demand::SubscriptionDemand;
 use first_jobs::FirstJobWaits;
-use remote_requests::{REQUEST_BYTES_MAX, RemoteRequest, RemoteRequests};
 use saved_state::SavedBridgeStates;
 use sharding::ShardedBridges;
 use waiting_rejections::WaitingRejections;
 
 pub use crate::dispatch::bridges::sessions::LinkSessionConfig;
+
+/// Requests that wait for the driver. More are dropped: their senders get no response and ask again.
+const REQUESTS_MAX: usize = 8;
+/// Longest payload of a request.
+const REQUEST_BYTES_MAX: usize = 4096;
 
 /// What the broker keeps for bridges, beside their sessions and queues.
 #[derive(Debug, Default)]
@@ -53,7 +56,7 @@ pub struct BridgeServices {
     pub(crate) first_jobs: FirstJobWaits,
     pub(crate) sharding: ShardedBridges,
     pub(crate) saved_state: SavedBridgeStates,
-    requests: RemoteRequests,
+    requests: Deque<RemoteRequest, REQUESTS_MAX>,
     pub(crate) waiting_rejections: WaitingRejections,
     /// Topics on which a bridge's messages found no room and have not been offered again. The bridge keeps
     /// these messages, which bounds them.
@@ -182,4 +185,15 @@ impl Sessions {
     pub(crate) fn is_own_state_topic(&self, key: SessionKey, topic: &str) -> bool {
         is_own_state(self[key].client_id(), topic) && !self.is_state_of_a_bridge(self[key].client_id(), topic)
     }
+}
+
+/// A request to the gateway itself that has arrived through a bridge, as a message to [`FLEET_REQUEST_TOPIC`], which
+/// no client can send and no client gets. The [response](crate::Broker::respond_to_request) goes only to that bridge.
+/// Neither is ever stored.
+#[derive(Clone, Debug)]
+pub struct RemoteRequest {
+    /// The client ID of the bridge that has received the request.
+    pub link: Arc<str>,
+    /// The request as it was received.
+    pub message: Message,
 }

@@ -9,6 +9,5 @@ mod connect;
 mod disconnect;
 mod logins;
 mod publish;
-mod replay;
 mod subscribe;
 mod waiting;

@@ -13,7 +13,9 @@ use tidegate_model::{ConnId, Mono, Now, SessionExpiry, Wall};
 use crate::Broker;
 use crate::dispatch::classes::is_memory_group;
 use crate::dispatch::observe::stats::BrokerStats;
+use crate::dispatch::observe::tap::{WatchError, message_filter};
 use crate::dispatch::space::DiskSpace;
+use crate::retained::RetainedSlice;
 use crate::session::Session;
 
 /// The current sizes of the broker's tables and queues.
@@ -321,5 +323,23 @@ impl Broker {
     pub fn paused_queue(&self, now: Now) -> Option<(QueueFigures<'_>, Duration)> {
         let (queue, time) = self.view().paused_queue(now.mono)?;
         Some((self.view().queue_figures(queue), time))
+    }
+
+    /// A slice of the retained messages that `filter` matches, after the topic `after`. More may follow even
+    /// if the slice is empty.
+    ///
+    /// # Errors
+    /// If `filter` is not a valid topic filter.
+    pub fn peek_retained(
+        &self,
+        filter: &str,
+        after: Option<&str>,
+        messages_max: usize,
+        now: Now,
+    ) -> Result<RetainedSlice, WatchError> {
+        let filter = message_filter(filter, self.view().limits)?;
+        let mut slice = self.view().retained.matching_after(&filter, after, messages_max.max(1));
+        slice.messages.retain(|message| !message.is_expired(self.view().calendar, now.wall));
+        Ok(slice)
     }
 }

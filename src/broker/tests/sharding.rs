@@ -6,13 +6,12 @@ mod offline;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use tidegate_model::Random;
 use tidegate_model::bridge::placement::{BrokerRanking, fnv};
 use tidegate_model::bridge::sharding::{CHANGE_MESSAGES_MAX, ShardKeySource, ShardingConfig};
 use tidegate_model::bridge::{BRIDGE_PREFIX, state_topic};
 use tidegate_model::limits::{QueueRule, WHOLE_DISK};
 use tidegate_model::status::BrokerShare;
-use tidegate_model::{Durability, Overflow, QueueLimits, TopicRule};
+use tidegate_model::{Durability, Overflow, QueueLimits, Random, TopicRule};
 
 use super::*;
 use crate::bridges::LinkSessionConfig;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tidegate_admin::fleet::responder;
-use tidegate_broker::bridges::remote_requests::RemoteRequest;
+use tidegate_broker::bridges::RemoteRequest;
 
 use crate::reactor::Reactor;
 

@@ -10,17 +10,16 @@ const CORE: &str = "dispatch/";
 const OPEN_FIELDS_MAX: usize = 10;
 
 /// What gets only a port, the view or its arguments.
-const OUTSIDE: [&str; 12] = [
+const OUTSIDE: [&str; 11] = [
     "ack_delay/",
     "census.rs",
     "delivery_reports/",
     "expected/",
     "mosquitto_db/",
-    "operate/in_flight.rs",
-    "operate/retained.rs",
     "operate/session_details.rs",
     "operate/status.rs",
     "origin.rs",
+    "presence/",
     "retained/",
     "wills/",
 ];

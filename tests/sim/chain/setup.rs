@@ -3,11 +3,10 @@
 use super::links::Links;
 use super::no_room::{DISPLAY_BYTES, INBOX_BYTES};
 use super::{control_room, reports};
-use crate::kit::Random;
-use crate::kit::SECOND;
 use crate::kit::gateway::Clock;
 use crate::kit::net::{Host, LTE, SAT, Shape, THIN};
 use crate::kit::scripted::{Behaviour, Protocol, Rejection};
+use crate::kit::{Random, SECOND};
 
 /// The recipes of `docs/unpacker.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,8 +20,7 @@ use crate::kit::mqtt::Publish;
 use crate::kit::net::interfaces::{Handover, WIFI};
 use crate::kit::net::{Host, Net, THIN};
 use crate::kit::scripted::{Outcome, Scripted};
-use crate::kit::{CheckResult, Random, Tally};
-use crate::kit::{SECOND, trace};
+use crate::kit::{CheckResult, Random, SECOND, Tally, trace};
 
 /// Steps at one instant after which somebody's deadline counts as stuck.
 const STEPS_AT_ONCE_MAX: usize = 10_000;

@@ -2,7 +2,6 @@
 
 pub(crate) mod alarms;
 pub(crate) mod ids;
-pub(crate) mod keep_qos0;
 pub(crate) mod ledgers;
 pub(crate) mod sessions;
 
@@ -10,8 +9,10 @@ use smallvec::SmallVec;
 use tidegate_model::api::OutflowReport;
 use tidegate_model::bridge::is_fleet_response;
 use tidegate_model::bridge::ledger::Inflow;
+use tidegate_model::limits::KEEP_QOS0_WITHIN_MILLIS;
 use tidegate_model::{
-    ClientEvent, DeliveryId, DeliveryOptions, DropCause, GroupKey, Message, Now, Outflow, SessionKey, topic,
+    ClientEvent, DeliveryId, DeliveryOptions, DropCause, Durability, GroupKey, Message, Now, Outflow,
+    SessionKey, TopicRule, topic,
 };
 
 use super::Dispatcher;
@@ -202,5 +203,16 @@ impl CoreView<'_> {
     pub(crate) fn job_in_flight(self, key: SessionKey, id: DeliveryId) -> Option<DeliverySlot> {
         let slot = self.sessions[key].in_flight().get(id);
         slot.filter(|slot| self.groups.named_queue_of(slot, self.queues).is_some()).cloned()
+    }
+}
+
+/// How long the disk write of a QoS 0 message that a bridge stores (`keep_qos0`) may be delayed. A `relaxed`
+/// or `memory` topic rule overrides the default with its own time. Its publisher gets no acknowledgement, so nobody waits
+/// for that write, and where another message would be rejected, it is dropped for that queue and counted.
+#[inline(never)]
+pub(crate) fn kept_qos0_write_millis(rule: Option<&TopicRule>) -> u16 {
+    match rule.map(|rule| rule.durability) {
+        Some(Durability::Relaxed(millis) | Durability::Memory(millis)) => millis,
+        None | Some(Durability::Sync | Durability::Hold | Durability::Group(_)) => KEEP_QOS0_WITHIN_MILLIS,
     }
 }

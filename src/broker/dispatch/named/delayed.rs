@@ -1,8 +1,7 @@
 //! The ways out of [`RedeliveryDelays`](super::delays::RedeliveryDelays): back into a named queue, to a durable
 //! subscription, or out of the queue for a limit or an operator.
 
-use tidegate_model::{DropCause, Outflow};
-use tidegate_model::{Mono, Now, QueueKey, Seq, SessionKey};
+use tidegate_model::{DropCause, Mono, Now, Outflow, QueueKey, Seq, SessionKey};
 
 use crate::dispatch::classes::is_memory_group;
 use crate::dispatch::{CoreView, Dispatcher, Timer};

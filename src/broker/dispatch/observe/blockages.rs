@@ -20,7 +20,6 @@ use crate::dispatch::space::DisplacementTiming;
 use crate::dispatch::{CoreView, Dispatcher};
 use crate::queue::Queue;
 use crate::queue::overflow::OverflowOutcome;
-use crate::queue::table::Queues;
 
 /// How long a blockage may last if the queue's subscriber is offline, or it waits for an unmetered link.
 const OFFLINE_GRACE: Duration = Duration::from_secs(10);
@@ -79,7 +78,7 @@ impl QueueBlockages {
     }
 
     #[cfg(any(test, feature = "simulation"))]
-    fn check(&self, queues: &Queues) {
+    fn check(&self, queues: &crate::queue::table::Queues) {
         for (key, blockage) in &self.by_queue {
             let queue = queues.get(*key).expect("a blockage is removed with its queue");
             assert!(blockage.taken <= taken(queue), "a blockage is not that of an earlier queue");

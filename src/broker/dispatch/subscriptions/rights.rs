@@ -2,8 +2,7 @@
 
 use tidegate_access::policy::AccessRules;
 use tidegate_model::topic::Filter;
-use tidegate_model::{DropCause, Outflow, QueueKey};
-use tidegate_model::{Now, SessionKey, SharedSort};
+use tidegate_model::{DropCause, Now, Outflow, QueueKey, SessionKey, SharedSort};
 
 use super::access::AccessControl;
 use crate::dispatch::Dispatcher;

@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 
 use tidegate_model::rejections::RejectionCause;
-use tidegate_model::status::QueueKind;
-use tidegate_model::status::Status;
+use tidegate_model::status::{QueueKind, Status};
 use tidegate_model::text::remedy::Remedy;
 use tidegate_model::text::{counted, name, some_of, span};
 
