@@ -8,7 +8,7 @@ use tidegate_model::{Durability, QueueDef, QueueLimits, RecoveredState, TopicRul
 
 use super::queues::{QUEUE, consumer};
 use super::*;
-use crate::operate::OperateError;
+use crate::entry::operate::OperateError;
 
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;

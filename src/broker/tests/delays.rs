@@ -10,7 +10,7 @@ use tidegate_model::{Durability, Overflow, QueueDef, QueueLimits, TopicRule};
 use super::queues::{QUEUE, consumer};
 use super::*;
 use crate::DurableName;
-use crate::operate::OperateError;
+use crate::entry::operate::OperateError;
 
 const STORED: &str = "t/stored";
 const IN_MEMORY: &str = "t/memory";

@@ -116,7 +116,7 @@ fn a_queue_whose_window_was_cut_down_goes_on_from_the_store() {
         rig.publish(conn, "t", &n.to_string(), Qos::AtLeastOnce, n + 1);
     }
     assert!(!rig.queue("a").spilled);
-    let mut budget = crate::queue::cache::MemoryBudget::new(1);
+    let mut budget = crate::state::queue::cache::MemoryBudget::new(1);
     budget.add(rig.queue("a").in_memory_bytes, false);
     rig.broker.dispatcher.set_budget(budget);
     rig.broker.dispatcher.reclaim(1);

@@ -1,7 +1,7 @@
 //! Expired messages of queues without a consumer.
 
 use super::*;
-use crate::queue::expiry::PASS_MILLIS_MIN;
+use crate::state::queue::expiry::PASS_MILLIS_MIN;
 
 const PASS_SECS: u64 = PASS_MILLIS_MIN / 1000;
 

@@ -4,11 +4,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::bridges::LinkSessionConfig;
-use crate::mosquitto_db::fuzz::{HEAD, take_anything};
-use crate::mosquitto_db::{
+use crate::entry::mosquitto_db::fuzz::{HEAD, take_anything};
+use crate::entry::mosquitto_db::{
     ReadError, Takeover, TakeoverBridge, TakeoverListener, TakeoverPlan, TakeoverProgress, is_unused,
 };
+use crate::features::bridges::LinkSessionConfig;
 
 const NOW_SECS: i64 = START.0 as i64 / 1000;
 /// QoS, state and direction of a delivery.

@@ -6,7 +6,7 @@ use tidegate_model::{Capacity, Overflow, QueueLimits};
 
 use super::queues::QUEUE;
 use super::*;
-use crate::operate::OperateError;
+use crate::entry::operate::OperateError;
 
 const T: TransactionId = TransactionId(1);
 const TAG: ReplyTag = ReplyTag(1);

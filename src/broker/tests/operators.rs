@@ -5,7 +5,7 @@ use tidegate_model::{Calendar, QueueDef, Seq};
 
 use super::queues::{QUEUE, consumer, rig_with};
 use super::*;
-use crate::operate::{JobProgress, OperateError, SearchAction, SearchCondition, SearchRange};
+use crate::entry::operate::{JobProgress, OperateError, SearchAction, SearchCondition, SearchRange};
 
 fn small() -> Rig {
     Rig::with(BrokerConfig {

@@ -8,7 +8,7 @@ use tidegate_model::status::{QueueKind, QueueName};
 use super::links::session;
 use super::queues::consumer;
 use super::*;
-use crate::operate::{SearchAction, SearchCondition};
+use crate::entry::operate::{SearchAction, SearchCondition};
 
 /// The labels of the named queues. The first two are also those of bridges and of sessions.
 const LABELS: [&str; 6] = ["up", "down", "$bridge/up", "$client/up", "$queue/up", "dsub/up"];

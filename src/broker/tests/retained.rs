@@ -2,7 +2,7 @@ use tidegate_model::storage::RowSpace;
 use tidegate_model::{Overflow, QueueLimits};
 
 use super::*;
-use crate::dispatch::retained::slice_messages_max;
+use crate::core::retained::slice_messages_max;
 
 fn subscribe(rig: &mut Rig, conn: ConnId, filter: &str, retain_handling: RetainHandling) {
     let options = SubscribeOptions { qos: Qos::AtLeastOnce, retain_handling, ..SubscribeOptions::default() };

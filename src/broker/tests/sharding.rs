@@ -14,7 +14,7 @@ use tidegate_model::status::BrokerShare;
 use tidegate_model::{Durability, Overflow, QueueLimits, Random, TopicRule};
 
 use super::*;
-use crate::bridges::LinkSessionConfig;
+use crate::features::bridges::LinkSessionConfig;
 
 /// Messages of the random test, if `TIDEGATE_SHARING_MESSAGES` does not say otherwise.
 const MESSAGES_DEFAULT: u32 = 2_000;

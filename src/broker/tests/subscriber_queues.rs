@@ -1,7 +1,7 @@
 //! Operators read and purge the queues of sessions and shared subscriptions.
 
 use super::*;
-use crate::operate::{OperateError, SearchAction, SearchCondition, SearchRange, SearchResult};
+use crate::entry::operate::{OperateError, SearchAction, SearchCondition, SearchRange, SearchResult};
 
 const SHARED: &str = "$share/g/cmd";
 

@@ -76,22 +76,22 @@ fn few_fields_are_open(file: &File) -> Vec<String> {
 #[test]
 fn the_core_of_the_broker_and_its_parts_do_not_name_each_other() {
     hold(walls_stand);
-    caught(walls_stand, 1, "src/broker/wills/mod.rs", "use crate::dispatch::Dispatcher;");
-    caught(walls_stand, 1, "src/broker/operate/status.rs", "self.dispatcher.queues.iter()");
-    caught(walls_stand, 1, "src/broker/dispatch/observe/new.rs", "impl Broker {}");
-    caught(walls_stand, 0, "src/broker/dispatch/restore.rs", "journal.delete(RowSpace::Broker, key)");
-    caught(walls_stand, 0, "src/broker/wills/mod.rs", "// The dispatcher publishes it.");
-    caught(walls_stand, 0, "src/broker/clients/publish.rs", "self.dispatcher.distribute()");
+    caught(walls_stand, 1, "src/broker/features/wills/mod.rs", "use crate::dispatch::Dispatcher;");
+    caught(walls_stand, 1, "src/broker/entry/operate/status.rs", "self.dispatcher.queues.iter()");
+    caught(walls_stand, 1, "src/broker/core/observe/new.rs", "impl Broker {}");
+    caught(walls_stand, 0, "src/broker/core/restore.rs", "journal.delete(RowSpace::Broker, key)");
+    caught(walls_stand, 0, "src/broker/features/wills/mod.rs", "// The dispatcher publishes it.");
+    caught(walls_stand, 0, "src/broker/entry/clients/publish.rs", "self.dispatcher.distribute()");
 }
 
 #[test]
 fn clients_transactions_and_bridges_leave_the_tables_to_the_core() {
     let check = tables_are_left_to_the_core;
     hold(check);
-    caught(check, 1, "src/broker/clients/connect.rs", "self.dispatcher\n.sessions[key].abandon();");
-    caught(check, 1, "src/broker/bridges/mod.rs", "let Dispatcher { queues, .. } = dispatcher;");
-    caught(check, 0, "src/broker/transactions/mod.rs", "dispatcher.view().sessions[key].conn()");
-    caught(check, 0, "src/broker/recovery/mod.rs", "dispatcher.queues.new_id()");
+    caught(check, 1, "src/broker/entry/clients/connect.rs", "self.dispatcher\n.sessions[key].abandon();");
+    caught(check, 1, "src/broker/features/bridges/mod.rs", "let Dispatcher { queues, .. } = dispatcher;");
+    caught(check, 0, "src/broker/features/transactions/mod.rs", "dispatcher.view().sessions[key].conn()");
+    caught(check, 0, "src/broker/entry/recovery/mod.rs", "dispatcher.queues.new_id()");
 }
 
 #[test]
@@ -107,5 +107,5 @@ fn the_dispatcher_opens_few_fields_to_its_crate() {
     hold(few_fields_are_open);
     let fields = "    pub(crate) field: u8,\n".repeat(OPEN_FIELDS_MAX + 1);
     let text = format!("pub(crate) struct Dispatcher {{\n{fields}    private: u8,\n}}\n");
-    caught(few_fields_are_open, 1, "src/broker/dispatch/mod.rs", &text);
+    caught(few_fields_are_open, 1, "src/broker/core/mod.rs", &text);
 }

@@ -7,7 +7,7 @@ use super::{caught, finding, hold};
 
 /// The structs that count, each with the names under which it is read.
 const COUNTERS: [(&str, &str, &[&str]); 3] = [
-    ("src/broker/dispatch/observe/stats.rs", "BrokerStats", &["stats"]),
+    ("src/broker/core/observe/stats.rs", "BrokerStats", &["stats"]),
     ("src/net/traffic.rs", "Traffic", &["seen"]),
     ("src/model/status/queue_figures.rs", "QueueCounters", &["counters"]),
 ];
@@ -15,7 +15,7 @@ const COUNTERS: [(&str, &str, &[&str]); 3] = [
 const SERIALISED: (&str, &str) = ("src/model/status/link.rs", "LinkCounters");
 /// Where answers for operators are made.
 const SHOWING: [&str; 5] = [
-    "src/broker/operate/status.rs",
+    "src/broker/entry/operate/status.rs",
     "src/model/status/queue_figures.rs",
     "src/admin/report/overview/queues.rs",
     "src/driver/requests/status",
@@ -79,7 +79,7 @@ fn no_counter_is_hidden() {
 #[test]
 fn a_hidden_counter_is_caught() {
     let stats = "pub struct Stats {\n    pub wills: u64,\n    pub nobody_reads: u64,\n}\n";
-    caught(each_counter_is_shown, 1, "src/broker/dispatch/observe/stats.rs", stats);
+    caught(each_counter_is_shown, 1, "src/broker/core/observe/stats.rs", stats);
     let link = "pub struct LinkCounters {\n    pub sent: u64,\n    #[serde(skip)]\n    pub lost: u64,\n}\n";
     caught(each_counter_is_shown, 1, "src/model/status/link.rs", link);
     caught(each_counter_is_shown, 1, "src/net/traffic.rs", "pub struct Renamed {\n}\n");

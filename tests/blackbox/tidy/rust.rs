@@ -27,7 +27,7 @@ const VALUES: [&[&str]; 5] = [
 
 /// The files that may name `BatchId`. Whoever else has to know when something is durable asks the journal.
 const BATCH_OWNERS: [&str; 4] =
-    ["src/broker/journal/", "src/model/storage/", "src/store/", "src/net/hub/tests"];
+    ["src/broker/state/journal/", "src/model/storage/", "src/store/", "src/net/hub/tests"];
 
 /// Where the hub tells the protocols apart.
 const PEER: &str = "src/net/hub/peer.rs";
@@ -118,7 +118,7 @@ fn failures_of_random_tests_are_kept_in_one_folder(file: &File) -> Vec<String> {
 fn pure_files_name_no_clock_socket_file_or_thread() {
     hold(pure_files_touch_nothing_outside);
     let rule = pure_files_touch_nothing_outside;
-    caught(rule, 1, "src/broker/router/mod.rs", "use std::{collections::HashMap, fs};");
+    caught(rule, 1, "src/broker/state/router/mod.rs", "use std::{collections::HashMap, fs};");
     caught(rule, 1, "src/model/topic.rs", "fn f() { std::thread::sleep(d) }");
     caught(rule, 1, "src/broker/mod.rs", "use std::net::TcpStream;");
     caught(rule, 1, "src/broker/mod.rs", "use std::net::{SocketAddr, TcpStream};");
@@ -137,8 +137,8 @@ fn pure_files_name_no_clock_socket_file_or_thread() {
 fn only_the_journal_and_the_store_know_the_number_of_a_batch() {
     let rule = batch_numbers_stay_in_journal_and_store;
     hold(rule);
-    caught(rule, 1, "src/broker/queue/mod.rs", "use tidegate_model::storage::{BatchId, Seq};");
-    caught(rule, 0, "src/broker/journal/mod.rs", "use tidegate_model::storage::BatchId;");
+    caught(rule, 1, "src/broker/state/queue/mod.rs", "use tidegate_model::storage::{BatchId, Seq};");
+    caught(rule, 0, "src/broker/state/journal/mod.rs", "use tidegate_model::storage::BatchId;");
 }
 
 #[test]

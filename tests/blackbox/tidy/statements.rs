@@ -122,7 +122,7 @@ fn expected(ranges: Ranges) -> BTreeSet<String> {
         .collect()
 }
 
-/// The file that a reference like `broker/wills` names.
+/// The file that a reference like `broker/features/wills` names.
 fn file_of(reference: &str) -> String {
     match reference.split_once('/') {
         Some(("mqtt", rest)) => format!("protocols/mqtt/tests/{rest}.rs"),

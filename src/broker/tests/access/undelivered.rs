@@ -5,7 +5,7 @@ use tidegate_model::status::UndeliveredCause;
 
 use super::*;
 use crate::DurableName;
-use crate::operate::OperateError;
+use crate::entry::operate::OperateError;
 
 const DENIED: &str = "deny read secret/#\nallow everything";
 const ONE: Qos = Qos::AtLeastOnce;

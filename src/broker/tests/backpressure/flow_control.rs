@@ -1,6 +1,6 @@
 use super::*;
 use crate::DeferredCommand;
-use crate::queue::flow_control::ConsumerWait;
+use crate::state::queue::flow_control::ConsumerWait;
 
 /// Memory for queues in these tests: a queue without a copy in the store may have a fifth of the half of it.
 const MEMORY: usize = 2 << 20;

@@ -9,7 +9,7 @@ use tidegate_model::storage::MessageSpace;
 use tidegate_model::{Capacity, Durability, Overflow, QueueLimits, TopicRule};
 
 use super::*;
-use crate::bridges::LinkSessionConfig;
+use crate::features::bridges::LinkSessionConfig;
 
 const T: TransactionId = TransactionId(1);
 const TAG: ReplyTag = ReplyTag(1);

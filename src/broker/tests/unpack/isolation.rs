@@ -3,7 +3,7 @@
 use tidegate_model::Properties;
 
 use super::*;
-use crate::operate::OperateError;
+use crate::entry::operate::OperateError;
 
 impl Rig {
     /// `tidegate queue move dead-letters`.

@@ -4,7 +4,7 @@ use tidegate_model::pack::ReceiptOutcome;
 
 use super::receipts::{head_at, one, taken};
 use super::*;
-use crate::operate::OperateError;
+use crate::entry::operate::OperateError;
 
 const WAIT_SECS: u64 = 30;
 

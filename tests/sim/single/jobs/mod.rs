@@ -205,7 +205,7 @@ impl JobModel {
     }
 
     /// The job's delay in this queue, as far as it is certain. A move ends it, and so can any purge or move
-    /// in its queue while memory is short (the head of `src/broker/dispatch/named/delays.rs`).
+    /// in its queue while memory is short (the head of `src/broker/core/named/delays.rs`).
     pub fn delay_of(&self, job: u64, queue: usize) -> u64 {
         let is_delayed = QUEUES[queue].defined
             && !self.operated.contains(&queue)
