@@ -4,7 +4,7 @@
 //! decide by it whether the message is rejected, dropped, or accepted beyond a limit. They are pure, and each
 //! names all origins, so that a new origin must be decided for each obstacle.
 //!
-//! Dead letters and what an operator moves are not routed, and have no origin: see `dispatch/named/transfer`.
+//! Dead letters and what an operator moves are not routed, and have no origin: see `core/named/transfer`.
 
 use std::collections::BTreeMap;
 

@@ -527,3 +527,38 @@ fn commands_wait_while_the_reports_of_a_burst_fill_their_memory() {
     assert_eq!((rig.reports().len(), rig.report_status().lost), (20 * commands, 0));
     assert!(!rig.broker.is_saturated());
 }
+
+#[test]
+fn each_job_that_a_clean_session_loses_on_a_full_disk_has_a_report() {
+    let mut rig = site(BrokerConfig { queue_memory_bytes_max: 8 << 20, ..limits() });
+    let workers = Vec::from_iter((0..20).map(|number| {
+        let worker = rig.connect_with(&format!("worker-{number}"), |request| {
+            request.expiry = SessionExpiry::After(0);
+            request.receive_max = 1;
+        });
+        rig.subscribe(worker, &format!("job/{number}"), Qos::AtLeastOnce);
+        worker
+    }));
+    let jobs = 21 * workers.len();
+    for job in 0..jobs {
+        rig.send_command(&format!("job/{}", job % workers.len()), &"x".repeat(10_000));
+    }
+
+    rig.broker.store_event(StoreEvent::Capacity(Capacity::Full), rig.now());
+    let viewer = rig.connect_with("viewer", |request| {
+        request.expiry = SessionExpiry::After(0);
+        request.receive_max = 1;
+    });
+    rig.subscribe(viewer, "$picture", Qos::AtLeastOnce);
+    let camera = rig.transient("camera");
+    for _ in 0..4 {
+        rig.publish(camera, "$picture", &"x".repeat(450_000), Qos::AtLeastOnce, 1);
+    }
+    rig.broker.store_event(StoreEvent::Capacity(Capacity::Free), rig.now());
+
+    let arrived: usize = workers.into_iter().map(|worker| rig.drain(worker).len()).sum();
+    let reports = rig.reports();
+    let dropped = reports.iter().filter(|report| report.ends_with("dropped memory_full")).count();
+    assert!(dropped > 0 && arrived + dropped == jobs, "{arrived} have arrived, {dropped} are dropped");
+    assert_eq!((reports.len(), rig.report_status().open), (jobs, 0));
+}

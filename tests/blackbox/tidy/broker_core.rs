@@ -1,35 +1,58 @@
-//! The walls around the broker's core: parts and reports do not name it, and it does not name what stands on it.
+//! The broker's floors import nothing from above. And the walls around its core:
+//! parts and reports do not name it, and it does not name what stands on it.
 
 use super::code::tokens;
 use super::tree::{File, repository};
 use super::{caught, finding, hold};
 
 const BROKER: &str = "src/broker/";
-const CORE: &str = "dispatch/";
+const CORE: &str = "core/";
+/// The folders below `lib.rs`, the top one first.
+const FLOORS: [&str; 4] = ["entry", "features", "core", "state"];
 /// The most fields of the `Dispatcher` that are open to its crate.
 const OPEN_FIELDS_MAX: usize = 10;
 
 /// What gets only a port, the view or its arguments.
 const OUTSIDE: [&str; 11] = [
-    "ack_delay/",
-    "census.rs",
-    "delivery_reports/",
-    "expected/",
-    "mosquitto_db/",
-    "operate/session_details.rs",
-    "operate/status.rs",
-    "origin.rs",
-    "presence/",
-    "retained/",
-    "wills/",
+    "state/ack_delay/",
+    "entry/census.rs",
+    "state/delivery_reports/",
+    "features/expected/",
+    "entry/mosquitto_db/",
+    "entry/operate/session_details.rs",
+    "entry/operate/status.rs",
+    "state/origin.rs",
+    "features/presence/",
+    "state/retained/",
+    "features/wills/",
 ];
 /// What borrows the core, but reaches its tables only through its steps and the view.
-const BORROWERS: [&str; 3] = ["bridges/", "clients/", "transactions/"];
+const BORROWERS: [&str; 3] = ["features/bridges/", "entry/clients/", "features/transactions/"];
 /// The tables of the core that are open to its crate.
 const TABLES: [&str; 4] = ["effects", "groups", "queues", "sessions"];
 /// The types that own or borrow the core.
 const ABOVE: [&str; 7] =
     ["Broker", "BridgeServices", "ExpectedDevices", "OperatorState", "Transactions", "Unpacker", "Wills"];
+
+fn imports_point_down(file: &File) -> Vec<String> {
+    let path = file.path.strip_prefix(BROKER).filter(|path| path.ends_with(".rs")).unwrap_or("lib.rs");
+    let folder = path.split('/').next().unwrap();
+    if ["lib.rs", "tests"].contains(&folder) {
+        return vec![];
+    }
+    let Some(floor) = FLOORS.iter().position(|floor| *floor == folder) else {
+        return vec![finding(file, 1, "is on no floor")];
+    };
+
+    // What `lib.rs` exports again would hide its floor. Only `Broker` and its phase stand there themselves.
+    let is_below = |name: &str| FLOORS[floor..].contains(&name) || ["Broker", "Phase"].contains(&name);
+    let code = file.lines().filter(|(_, line)| !line.trim_start().starts_with("//"));
+    let paths = code.flat_map(|(number, line)| line.split("crate::").skip(1).map(move |path| (number, path)));
+    let first_name =
+        |path: &'_ str| path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap().to_owned();
+    let upward = paths.filter(|(_, path)| !is_below(&first_name(path)) && first_name(path) != "tests");
+    upward.map(|(number, _)| finding(file, number, "imports from a higher floor: move that down")).collect()
+}
 
 fn walls_stand(file: &File) -> Vec<String> {
     let Some(path) = file.path.strip_prefix(BROKER).filter(|path| path.ends_with(".rs")) else {
@@ -74,9 +97,23 @@ fn few_fields_are_open(file: &File) -> Vec<String> {
 }
 
 #[test]
+fn a_floor_of_the_broker_imports_only_from_itself_and_from_below() {
+    hold(imports_point_down);
+    caught(imports_point_down, 1, "src/broker/core/timers.rs", "use crate::features::expected::DeviceId;");
+    caught(imports_point_down, 1, "src/broker/state/queue/mod.rs", "use crate::BrokerStats;");
+    caught(imports_point_down, 1, "src/broker/alarms.rs", "");
+    caught(
+        imports_point_down,
+        0,
+        "src/broker/features/wills/mod.rs",
+        "use crate::Broker;\nuse crate::state::queue;",
+    );
+}
+
+#[test]
 fn the_core_of_the_broker_and_its_parts_do_not_name_each_other() {
     hold(walls_stand);
-    caught(walls_stand, 1, "src/broker/features/wills/mod.rs", "use crate::dispatch::Dispatcher;");
+    caught(walls_stand, 1, "src/broker/features/wills/mod.rs", "use crate::core::Dispatcher;");
     caught(walls_stand, 1, "src/broker/entry/operate/status.rs", "self.dispatcher.queues.iter()");
     caught(walls_stand, 1, "src/broker/core/observe/new.rs", "impl Broker {}");
     caught(walls_stand, 0, "src/broker/core/restore.rs", "journal.delete(RowSpace::Broker, key)");

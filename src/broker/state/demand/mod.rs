@@ -1,6 +1,6 @@
 //! What messages ask of the disk, of queues and of the retained messages, and why the disk can have no room.
 //!
-//! These are only records, which `origin` and `session` need too. The checks are in `dispatch` and `retained`.
+//! These are only records, which `origin` and `session` need too. The checks are in `core` and `retained`.
 
 mod queues;
 mod retained;

@@ -1,5 +1,5 @@
 //! Measures whether a queue's consumer keeps up with its publishers, and how long they wait for it.
-//! `dispatch::flow_control` acts on the result.
+//! `core::queues::paging` acts on the result.
 //!
 //! Bounds: publishers wait `PROGRESS_MICROS` at a time for a consumer that settles less than `PROGRESS_BYTES`
 //! meanwhile. Other consumers of the same publishers are idle for `IDLE_MICROS_MAX` and a tenth of the time.

@@ -9,7 +9,7 @@
 //! | [`sync`] | what each central broker may lack |
 //!
 //! [`RetainedMessages`] owns them all. It writes to the journal, and only reads sessions and queues: it returns what is
-//! to be delivered, and `dispatch/retained` appends that to the queues. [`publish`] has the methods that change a
+//! to be delivered, and `core/retained` appends that to the queues. [`publish`] has the methods that change a
 //! retained message, [`demand`] those that check a transaction, and [`bridges`] those for central brokers.
 
 mod bridges;

@@ -3,7 +3,7 @@
 //! MQTT 3 cannot announce a window, so an MQTT 3 subscriber's window starts at 20, and grows to what the subscriber
 //! acknowledges in two seconds and one round trip. After a second without an acknowledgement it opens fully, for
 //! consumers that collect batches. It also opens where that keeps a small queue with `drop-head` from dropping a message,
-//! and for a moment where a QoS 0 message would overtake one of its own topic: see `dispatch::deliver::topic_order`.
+//! and for a moment where a QoS 0 message would overtake one of its own topic: see `core::deliver::topic_order`.
 //!
 //! The reason is the keep-alive: a slow client such as MQTT.js reads its PINGRESP only behind all that is in flight.
 
