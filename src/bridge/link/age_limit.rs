@@ -10,8 +10,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidegate_model::bridge::retained::RESENT_VALUE;
-use tidegate_model::limits::age::{EXEMPT_FROM_AGE_MAX, sweep_interval};
+use tidegate_model::bridge::mark::DeliveryMark;
+use tidegate_model::limits::age::sweep_interval;
 use tidegate_model::{Calendar, Delivery, Message, Mono, Priority, Wall};
 
 use super::window::Entry;
@@ -93,6 +93,5 @@ impl AgeLimit {
 /// Whether the local broker has marked `delivery` as a job or as the copy of a retained message.
 #[inline]
 pub(super) fn is_exempt(delivery: &Delivery) -> bool {
-    let is_mark = |id: &u32| [RESENT_VALUE, EXEMPT_FROM_AGE_MAX].contains(id);
-    delivery.subscription_ids.as_ref().is_some_and(|ids| ids.iter().any(is_mark))
+    DeliveryMark::of(delivery.subscription_ids.as_deref()).is_some()
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tidegate_model::api::ReplayKind;
 use tidegate_model::bridge::ledger::Inflow;
-use tidegate_model::bridge::retained::RESENT_VALUE;
+use tidegate_model::bridge::mark::DeliveryMark;
 use tidegate_model::message::BadRecord;
 use tidegate_model::storage::EnqueueTargets;
 use tidegate_model::{DeliveryOptions, Message, Now, Qos, SessionKey};
@@ -411,7 +411,7 @@ impl Dispatcher {
         }
 
         let copy = if resend.is_packed() { self.ids.resent_copy(value) } else { value.clone() };
-        let subscription_ids = Some([RESENT_VALUE].into());
+        let subscription_ids = Some(DeliveryMark::ResentValue.ids());
         let options = DeliveryOptions { qos: Qos::AtLeastOnce, retain: true, subscription_ids };
         let has_room = key.is_none_or(|key| self.enqueue_retained(key, &copy, options, now));
 

@@ -1,7 +1,7 @@
 //! The age limit of queues.
 
+use tidegate_model::bridge::mark::DeliveryMark;
 use tidegate_model::bridge::state_topic;
-use tidegate_model::limits::age::EXEMPT_FROM_AGE_MAX;
 use tidegate_model::limits::{QueueRule, WHOLE_DISK};
 use tidegate_model::status::UndeliveredCause;
 use tidegate_model::{Durability, QueueDef, QueueLimits, RecoveredState, TopicRule};
@@ -266,7 +266,7 @@ fn a_bridge_is_told_to_spare_its_jobs_and_the_retained_messages_for_a_new_rule()
     rig.publish_copies(QUEUE, "job", 1);
     rig.retain_states("published", 1);
 
-    let is_exempt = |ids: &[u32]| ids.contains(&EXEMPT_FROM_AGE_MAX);
+    let is_exempt = |ids: &[u32]| ids.contains(&(DeliveryMark::ExemptFromAgeMax as u32));
     let deliveries = rig.deliveries(bridge);
     let exempt = deliveries.iter().filter(|it| it.subscription_ids.as_deref().is_some_and(is_exempt));
     assert_eq!(deliveries.len(), 3);
@@ -343,7 +343,7 @@ fn a_clients_subscription_identifier_is_not_taken_for_the_mark_of_a_copy() {
     let mut rig = started(an_hour());
     let (conn, _) = rig.durable("a");
     let options = SubscribeOptions { qos: Qos::AtLeastOnce, retain_as_published: true, ..Default::default() };
-    rig.subscribe_with(conn, "state/#", options, Some(EXEMPT_FROM_AGE_MAX));
+    rig.subscribe_with(conn, "state/#", options, Some(DeliveryMark::ExemptFromAgeMax as u32));
     rig.retain_states("on", 1);
     rig.advance_secs(MINUTE);
     assert_eq!(rig.oldest_secs("a"), Some(MINUTE));

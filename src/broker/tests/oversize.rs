@@ -19,7 +19,11 @@ fn small_queues(overflow: Overflow) -> BrokerConfig {
 
 /// As `max_queued_bytes` sets it.
 fn mosquitto_conf() -> BrokerConfig {
-    BrokerConfig { queue: limit(Overflow::DropTail), is_mosquitto_conf: true, ..BrokerConfig::default() }
+    BrokerConfig {
+        queue: limit(Overflow::DropTail),
+        has_mosquitto_byte_limit: true,
+        ..BrokerConfig::default()
+    }
 }
 
 fn file() -> String {
@@ -193,8 +197,11 @@ fn max_queued_bytes_keeps_the_message_that_crosses_the_limit() {
 
 #[test]
 fn a_limit_that_is_not_mosquittos_counts_messages_in_flight() {
-    let beside_mosquitto_conf = BrokerConfig { is_mosquitto_conf: true, ..small_queues(Overflow::DropTail) };
-    for limits in [beside_mosquitto_conf, BrokerConfig { is_mosquitto_conf: false, ..mosquitto_conf() }] {
+    let beside_mosquitto_conf =
+        BrokerConfig { has_mosquitto_byte_limit: true, ..small_queues(Overflow::DropTail) };
+    for limits in
+        [beside_mosquitto_conf, BrokerConfig { has_mosquitto_byte_limit: false, ..mosquitto_conf() }]
+    {
         let mut rig = Rig::with(limits);
         let recorder = subscriber(&mut rig, "small");
         let publisher = rig.transient("camera");

@@ -4,6 +4,7 @@
 
 pub mod alarms;
 pub mod ledger;
+pub mod mark;
 pub mod path;
 pub mod placement;
 pub mod priority;

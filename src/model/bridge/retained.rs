@@ -1,10 +1,5 @@
 //! Which retained values a bridge keeps equal at its central brokers.
 
-/// The Subscription Identifier of a retained value that the broker resends, by which a link tells it from a
-/// publication. A link's own subscriptions have none. It is stored with the queued copy, and leaves the
-/// message and its ID as they are.
-pub const RESENT_VALUE: u32 = 1;
-
 /// A bridge that forwards retained values.
 #[derive(Clone, Debug)]
 pub struct RetainedBridge {

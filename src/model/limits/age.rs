@@ -4,10 +4,6 @@ use std::time::Duration;
 
 use super::{BrokerConfig, DEAD_LETTERS};
 
-/// The Subscription Identifier of a delivery to a bridge that the bridge's own age limit does not apply to: a
-/// job, whose queue has its own limit, or a retained message for a new `out` rule.
-pub const EXEMPT_FROM_AGE_MAX: u32 = 2;
-
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(600);
 

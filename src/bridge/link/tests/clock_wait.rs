@@ -1,7 +1,7 @@
 //! How long a link waits for a date that is doubted or not set.
 
 use tidegate_model::api::ConnectAck;
-use tidegate_model::bridge::retained::RESENT_VALUE;
+use tidegate_model::bridge::mark::DeliveryMark;
 use tidegate_model::time::{ClockState, DATE_MIN, StartupClocks, SystemDate};
 
 use super::*;
@@ -42,13 +42,13 @@ impl Site {
     }
 
     /// Delivers a message that was published `now`.
-    fn fetch(&mut self, expiry_secs: Option<u64>, mark: Option<u32>, now: u64) {
+    fn fetch(&mut self, expiry_secs: Option<u64>, mark: Option<DeliveryMark>, now: u64) {
         let now = self.at(now);
         let expires = expiry_secs.map(|secs| now.wall.plus_secs(secs));
         let head = MessageHead { published: now.wall, expires, ..MessageHead::default() };
         self.fetched += 1;
         let mut delivery = delivery(self.fetched, Message::new("s/t", b"x", head));
-        delivery.subscription_ids = mark.map(|mark| [mark].into());
+        delivery.subscription_ids = mark.map(DeliveryMark::ids);
         self.link.handle_event(Priority::Normal, ClientEvent::Deliver(delivery), now).unwrap();
     }
 
@@ -108,6 +108,6 @@ fn a_short_lived_message_late_in_the_wait_ends_it_at_once() {
 fn a_message_that_is_exempt_from_the_age_limit_does_not_shorten_the_wait() {
     let mut site = Site::new(DOUBTED, Some(40));
     bring_up(&mut site.link, 0);
-    site.fetch(None, Some(RESENT_VALUE), 0);
+    site.fetch(None, Some(DeliveryMark::ResentValue), 0);
     assert_eq!(site.end_of_wait(), WHOLE_WAIT);
 }

@@ -1,6 +1,6 @@
 //! One delivery in the window.
 
-use tidegate_model::bridge::retained::RESENT_VALUE;
+use tidegate_model::bridge::mark::DeliveryMark;
 use tidegate_model::{Delivery, DeliveryId, Message, MessageHead, Mono, Priority};
 
 use super::adaptive::InFlightAmount;
@@ -62,7 +62,8 @@ impl Entry {
     #[inline]
     pub(crate) fn from_delivery(priority: Priority, id: DeliveryId, delivery: Delivery) -> Self {
         let is_exempt_from_age_max = age_limit::is_exempt(&delivery);
-        let is_resent_value = delivery.subscription_ids.is_some_and(|ids| ids.contains(&RESENT_VALUE));
+        let is_resent_value =
+            DeliveryMark::of(delivery.subscription_ids.as_deref()) == Some(DeliveryMark::ResentValue);
         Self {
             is_resent_value,
             is_exempt_from_age_max,

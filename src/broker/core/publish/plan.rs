@@ -232,7 +232,8 @@ impl Planner<'_> {
     pub(super) fn mosquitto_would_queue(&self, key: QueueKey, content: MessageAmount) -> bool {
         let queue = &self.queues[key];
         let limits = self.limits;
-        let is_mosquitto_limit = limits.is_mosquitto_conf && queue.bytes_max() == limits.queue.bytes_max;
+        let is_mosquitto_limit =
+            limits.has_mosquitto_byte_limit && queue.bytes_max() == limits.queue.bytes_max;
         let is_connected = self.owners().has_client(queue);
         let in_flight_bytes =
             if is_connected { limits.inflight_bytes_max.max(limits.packet_bytes_max) } else { 0 };

@@ -13,7 +13,7 @@
 //! next start.
 
 use tidegate_model::bridge::BRIDGE_PREFIX;
-use tidegate_model::limits::age::EXEMPT_FROM_AGE_MAX;
+use tidegate_model::bridge::mark::DeliveryMark;
 use tidegate_model::{DeliveryOptions, Message, QueueKey, SessionKey, Wall};
 
 use crate::core::classes::is_memory_group;
@@ -55,7 +55,7 @@ impl Dispatcher {
     pub(in crate::core) fn exempt_from_age_max(&self, key: SessionKey, options: &mut DeliveryOptions) {
         let session = &self.sessions[key];
         if session.kind().is_bridge() && self.queues[session.queue()].age_secs_max().is_some() {
-            options.subscription_ids.get_or_insert_with(|| [EXEMPT_FROM_AGE_MAX].into());
+            options.subscription_ids.get_or_insert_with(|| DeliveryMark::ExemptFromAgeMax.ids());
         }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Those of rejected messages are *expendable*; failed jobs and dead packs never are. A bridge's dead letter is
 //! *unconfirmed* until a central broker has accepted a later message, and only then becomes expendable. So a central
-//! ACL that denies everything stops the site, and deletes nothing. A mosquitto.conf needs no such confirmation,
-//! because Mosquitto keeps no rejected message, and its users may use the central ACL as a filter.
+//! ACL that denies everything stops the site, and deletes nothing. The policy `drops_unconfirmed_dead_letters`
+//! waives that confirmation.
 //!
 //! ```text
 //! dead-letters/ queue u32 BE -> 1 | confirmed_below | expendable_bytes | unconfirmed_bytes, as varints
@@ -42,7 +42,7 @@ pub(crate) enum RejectedBy {
 pub(crate) struct DeadLetterTallies {
     tallies: BTreeMap<QueueId, Tally>,
     has_unconfirmed: bool,
-    is_mosquitto_conf: bool,
+    drops_unconfirmed: bool,
 }
 
 /// The sizes are upper bounds: consumers and operators take dead letters without telling which.
@@ -75,8 +75,8 @@ impl RejectedBy {
 }
 
 impl DeadLetterTallies {
-    pub(super) fn new(is_mosquitto_conf: bool) -> Self {
-        Self { is_mosquitto_conf, ..Self::default() }
+    pub(super) fn new(drops_unconfirmed: bool) -> Self {
+        Self { drops_unconfirmed, ..Self::default() }
     }
 
     /// Whether the queue has got dead letters.
@@ -92,7 +92,7 @@ impl DeadLetterTallies {
     /// The size of the queue's dead letters that may be dropped.
     pub(super) fn expendable_bytes(&self, queue: &Queue) -> u64 {
         let Some(tally) = self.tally(queue) else { return 0 };
-        let unconfirmed_bytes = if self.is_mosquitto_conf { tally.unconfirmed_bytes } else { 0 };
+        let unconfirmed_bytes = if self.drops_unconfirmed { tally.unconfirmed_bytes } else { 0 };
         (tally.expendable_bytes + unconfirmed_bytes).min(queue.bytes())
     }
 
@@ -102,7 +102,7 @@ impl DeadLetterTallies {
     }
 
     pub(super) fn needs_no_confirmation(&self, by: RejectedBy) -> bool {
-        by == RejectedBy::Site || self.is_mosquitto_conf
+        by == RejectedBy::Site || self.drops_unconfirmed
     }
 
     /// Counts a dead letter of `size` bytes that is about to join the queue.
@@ -156,7 +156,7 @@ impl DeadLetterTallies {
             return;
         };
         let before = (tally.expendable_bytes, tally.unconfirmed_bytes);
-        if self.is_mosquitto_conf {
+        if self.drops_unconfirmed {
             tally.expendable_bytes += std::mem::take(&mut tally.unconfirmed_bytes);
         }
 

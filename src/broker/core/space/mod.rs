@@ -105,7 +105,7 @@ pub(crate) struct DiskShortage {
 impl DiskSpace {
     pub(crate) fn new(limits: &BrokerConfig) -> Self {
         Self {
-            dead_letters: DeadLetterTallies::new(limits.is_mosquitto_conf),
+            dead_letters: DeadLetterTallies::new(limits.drops_unconfirmed_dead_letters),
             lowest_part: limits.topic_rules.iter().map(|rule| rule.disk_part).min().unwrap_or(WHOLE_DISK),
             store_queue_bytes_max: limits.store_queue_bytes_max,
             cache_bytes_max: limits.queue_window_bytes_max as usize,

@@ -3,16 +3,16 @@
 //! A bridge's queue also gets *copies* of retained messages, for a resend or a new rule. A copy has the time of
 //! its original, which says nothing of how long the queue has waited, so it is left out.
 
+use tidegate_model::bridge::mark::DeliveryMark;
 use tidegate_model::{DeliveryOptions, Wall};
 
 use super::Queue;
 use super::cache::QueueEntry;
 
-/// Whether a bridge's delivery with these `options` is the copy of a retained message. A bridge subscribes
-/// without identifiers, so any that is here is the broker's own mark.
+/// Whether a bridge's delivery with these `options` is the copy of a retained message.
 #[inline]
 pub(crate) fn is_marked_as_copy(options: &DeliveryOptions) -> bool {
-    options.retain && options.subscription_ids.is_some()
+    options.retain && DeliveryMark::of(options.subscription_ids.as_deref()).is_some()
 }
 
 impl Queue {

@@ -123,7 +123,7 @@ impl Scene {
                 disk_bytes_max: Some(10 << 20),
             }],
             stalled_sessions_give_way: self.configuration != Configuration::SessionsStay,
-            is_mosquitto_conf: self.configuration == Configuration::MosquittoConf,
+            drops_unconfirmed_dead_letters: self.configuration == Configuration::MosquittoConf,
             disk_bytes_max: Some(12 << 20),
             wal_bytes: WAL_BYTES,
             store_queue_bytes_max: 128 << 10,
