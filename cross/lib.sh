@@ -348,11 +348,11 @@ prepare() {
     mkdir -p "$CROSS_DIR"
 }
 
-# `write_notices FILE ARGUMENT...` of cross/notices, compressed.
+# `write_notices FOLDER ARGUMENT...` of cross/notices: writes notices.gz, and the bill of materials sbom.cdx.json.
 write_notices() {
     local zig
     zig="$("$TOOLS/bin/python" -c 'import ziglang; print(ziglang.__path__[0])')"
-    env -u RUSTC_BOOTSTRAP "$ROOT/cross/notices" --zig "$zig" "${@:2}" | gzip -9n >"$1"
+    env -u RUSTC_BOOTSTRAP "$ROOT/cross/notices" --zig "$zig" --sbom "$1/sbom.cdx.json" "${@:2}" | gzip -9n >"$1/notices.gz"
 }
 
 # Where the program for a target lies, once it is built.

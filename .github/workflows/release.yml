@@ -23,6 +23,10 @@ jobs:
     permissions:
       contents: write
       packages: write
+      # These three are for the attestation.
+      id-token: write
+      attestations: write
+      artifact-metadata: write
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -35,6 +39,11 @@ jobs:
           path: target/cross/release
       - run: sha256sum --check SHA256SUMS
         working-directory: target/cross/release
+      # GitHub attests a private repository's files only on its Enterprise plan.
+      - if: ${{ !github.event.repository.private }}
+        uses: actions/attest@v4
+        with:
+          subject-checksums: target/cross/release/SHA256SUMS
       - run: buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$TOKEN"
         env:
           TOKEN: ${{ github.token }}

@@ -6,7 +6,7 @@ ARG TARGETARCH
 ARG TARGETVARIANT
 COPY ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY tidegate.toml /etc/tidegate/tidegate.toml
-COPY LICENSE-APACHE LICENSE-MIT notices.gz /usr/share/doc/tidegate/
+COPY LICENSE-APACHE LICENSE-MIT notices.gz sbom.cdx.json /usr/share/doc/tidegate/
 COPY tidegate-${TARGETARCH:-amd64}${TARGETVARIANT} /usr/bin/tidegate
 COPY --chown=10001:10001 data /data
 ENV STATE_DIRECTORY=/data

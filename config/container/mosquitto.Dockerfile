@@ -5,7 +5,7 @@ FROM scratch
 ARG TARGETARCH
 ARG TARGETVARIANT
 COPY ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-COPY LICENSE-APACHE LICENSE-MIT notices.gz /usr/share/doc/tidegate/
+COPY LICENSE-APACHE LICENSE-MIT notices.gz sbom.cdx.json /usr/share/doc/tidegate/
 COPY tidegate-${TARGETARCH:-amd64}${TARGETVARIANT} /usr/bin/tidegate
 COPY mosquitto.conf /mosquitto/config/mosquitto.conf
 COPY mosquitto-no-auth.conf /mosquitto-no-auth.conf
