@@ -57,7 +57,7 @@ impl FromRequestParts<Requester> for QueueInPath {
 pub(super) async fn resolve(
     broker: &Requester,
     typed: &str,
-    from: Option<&QueueName>,
+    from: Option<&str>,
 ) -> Result<QueueName, RequestError> {
     if QueueName::is_full(typed) {
         return Ok(typed.into());
@@ -226,7 +226,7 @@ async fn filtered(
 
     let queue = resolve(broker, &query.queue, None).await?;
     if let (QueueAction::Move(target), Some(to)) = (&mut action, &query.to) {
-        *target = Some(resolve(broker, to, Some(&queue)).await?);
+        *target = Some(resolve(broker, to, Some(&query.queue)).await?);
     }
     let count = query.count.unwrap_or(if action.is_change() { usize::MAX } else { PEEK_COUNT });
     let from = query.from.unwrap_or(0);

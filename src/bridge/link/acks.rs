@@ -35,10 +35,12 @@ impl Link {
         // Do not count the last pack's PUBACK as proof of a subscriber: that pack, which announces the end of
         // packing, reaches only an unpacker.
         let is_last_pack = || self.packer.as_ref().is_some_and(|packer| packer.is_last(tag, &self.window));
-        // Detect a resent retained value, whose only subscriber may be this bridge: no filter is hidden from it.
-        let may_be_own =
-            || self.is_hiding_filters() && self.window.sent(tag).is_some_and(Entry::is_resent_value);
-        if !is_unrouted && !is_last_pack() && !may_be_own() {
+        // Nor that of a presence state, or of a resent retained value, whose only subscriber may be this bridge:
+        // no filter is hidden from it.
+        let proves_nothing = |entry: &Entry| {
+            entry.is_presence_state() || (entry.is_resent_value() && self.is_hiding_filters())
+        };
+        if !is_unrouted && !is_last_pack() && !self.window.sent(tag).is_some_and(proves_nothing) {
             let is_narrow =
                 || self.window.sent(tag).is_some_and(|entry| self.mapper.matches_narrow_filter(entry));
             self.subscribers.routed(is_narrow, now.mono);
@@ -80,7 +82,7 @@ impl Link {
         if entry.is_pack() {
             return self.on_unrouted_pack(tag, is_narrow, now);
         }
-        if entry.is_resent_value() {
+        if entry.is_resent_value() || entry.is_presence_state() {
             return self.on_acknowledged(tag, true, now);
         }
 

@@ -21,7 +21,7 @@ pub(super) fn of_files(old: &ConfigTexts, new: &ConfigTexts) -> String {
         BTreeSet::from_iter(files.map(|file| (&file.path, &file.text)))
     });
     let changed = old.symmetric_difference(&new).filter_map(|(path, _)| path.to_str());
-    listed("files changed", &changed.collect()).unwrap_or_else(|| "no file has changed".to_owned())
+    listed("files changed", &changed.collect()).unwrap_or_else(|| "no changed file was applied".to_owned())
 }
 
 /// Names the users that were added, removed or given a new password. Each part begins with a semicolon.

@@ -6,7 +6,7 @@
 //! peers is truncated and sanitized. A user name that the gateway does not know may be a token, so only
 //! [`RejectionEntry::for_operator`] shows it.
 //!
-//! Bounds: [`ENTRIES_MAX`] entries of at most 1 KiB, of which the least recent is evicted, and
+//! Bounds: [`ENTRIES_MAX`] entries of at most 1 KiB, of which the least recent is evicted, a harmless one first, and
 //! [`LINES_PER_MINUTE_MAX`] log lines.
 
 mod causes;
@@ -246,6 +246,10 @@ impl RejectionLog {
         entry.files = Arc::clone(&self.files);
         let topic = topic.filter(|topic| topic.len() <= DETAIL_BYTES_MAX).map(Box::from);
         let is_new = entry.add_detail(Detail { text: plain(detail, DETAIL_BYTES_MAX), topic });
+        // Leave that loss to the log of undelivered messages: one broadcast would use up the lines of real rejections.
+        if cause == RejectionCause::TooLargeForClient {
+            return None;
+        }
         if entry.logged.is_none_or(|logged| now.mono.millis_since(logged) >= HOUR_MILLIS) {
             entry.lines = 0;
         } else if !is_new || entry.lines >= DETAILS_MAX {
@@ -338,7 +342,8 @@ impl RejectionLog {
             self.entries.push(entry);
             return self.entries.len() - 1;
         }
-        let oldest = (0..self.entries.len()).min_by_key(|at| self.entries[*at].seen);
+        let oldest =
+            (0..self.entries.len()).min_by_key(|at| (!self.entries[*at].is_harmless, self.entries[*at].seen));
         let at = oldest.expect("a full list has entries");
         self.entries[at] = entry;
         at

@@ -70,12 +70,29 @@ fn each_cause_makes_sentences_whatever_is_known() {
     for cause in RejectionCause::ALL {
         for who in [nobody, pump(), hostile] {
             let mut refusals = RejectionLog::default();
-            let entry = refusals.record_for_known_user(*cause, who, "{detail}", 1, at(0)).unwrap().entry;
+            refusals.record_for_known_user(*cause, who, "{detail}", 1, at(0));
+            let entry = refusals.entries()[0];
             let text = format!("{} {}", entry.text(), entry.remedy());
             assert!(!text.contains(char::is_control) && !text.contains("  "), "{text}");
             assert!(!text.contains("{who}?[ ") || who == hostile, "{text}");
         }
     }
+}
+
+#[test]
+fn a_broadcast_that_is_too_large_for_many_clients_hides_no_rejection() {
+    let mut refusals = RejectionLog::default();
+    refusals.record_for_known_user(RejectionCause::Nobody, pump(), "", 1, at(0));
+    for client in (0..10 * ENTRIES_MAX).map(|number| number.to_string()) {
+        let who = RejectedPeer { client: Some(&client), ..RejectedPeer::default() };
+        refusals.record(
+            Rejection { is_harmless: true, ..Rejection::new(RejectionCause::TooLargeForClient, who, "") },
+            at(1),
+        );
+    }
+
+    assert!(refusals.entries().iter().any(|entry| &*entry.client == "pump-3"));
+    assert!(refusals.record_for_known_user(RejectionCause::WrongPassword, pump(), "", 1, at(2)).is_some());
 }
 
 #[test]

@@ -51,15 +51,15 @@ impl QueueName {
     }
 
     /// As [`resolve`](Self::resolve), for the target of a move. A bare name never means the bridge that the messages
-    /// come `from`.
+    /// come `from`, unless that was typed alike: one word means one queue.
     pub fn resolve_target<'a>(
         typed: &str,
-        from: &Self,
+        from: &str,
         mut queues: impl Iterator<Item = (QueueKind, &'a str)> + Clone,
     ) -> Self {
-        let target = Self::resolve(typed, queues.clone());
-        let is_source = queues.any(|(kind, name)| target.selects(kind, name) && from.selects(kind, name));
-        if is_source && !Self::is_full(typed) { Self::named(typed) } else { target }
+        let [target, source] = [typed, from].map(|name| Self::resolve(name, queues.clone()));
+        let is_source = queues.any(|(kind, name)| target.selects(kind, name) && source.selects(kind, name));
+        if is_source && typed != from && !Self::is_full(typed) { Self::named(typed) } else { target }
     }
 
     /// The kind of the queues. A dead-letter queue is a named one.
@@ -159,9 +159,10 @@ mod tests {
             ("$bridge/dc/a", "dc", "$queue/dc"),
             ("$bridge/dc/a", "$bridge/dc", "$bridge/dc"),
             ("$bridge/dc2", "dc", "$bridge/dc"),
+            ("dc", "dc", "$bridge/dc"),
             ("$queue/jobs", "jobs", "$queue/jobs"),
         ] {
-            assert_eq!(&*QueueName::resolve_target(typed, &from.into(), QUEUES.into_iter()), full);
+            assert_eq!(&*QueueName::resolve_target(typed, from, QUEUES.into_iter()), full);
         }
     }
 }

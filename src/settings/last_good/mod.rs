@@ -207,7 +207,11 @@ impl Settings {
 
 /// The first of the `invalid` lines of the password files, with its consequence.
 pub fn first_lockout(invalid: Vec<SettingsError>) -> Option<SettingsError> {
-    Some(invalid.into_iter().next()?.followed_by("the user of an invalid line cannot log in"))
+    let first = invalid.into_iter().next()?;
+    Some(SettingsError {
+        what: format!("{}; until then, that line's user cannot log in", first.what),
+        ..first
+    })
 }
 
 impl ConfigTexts {

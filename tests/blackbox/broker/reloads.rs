@@ -45,7 +45,7 @@ fn the_log_of_a_reload_names_its_sender_its_files_and_its_users_but_no_hash() {
     let end = "guest-29 and 5 more; users removed (1): ann; new passwords (1): bob";
     assert!(line.contains("/passwords; users added (25): guest-10, ") && line.ends_with(end), "{line}");
     gateway.signal_reload();
-    gateway.await_line(&["tidegate::audit: the signal SIGHUP has reloaded: no file has changed"]);
+    gateway.await_line(&["tidegate::audit: the signal SIGHUP has reloaded: no changed file was applied"]);
     assert!(!gateway.log().contains(hash));
 }
 

@@ -197,7 +197,7 @@ fn each_act_of_the_terminal_is_a_line_of_the_log() {
         (&["queue", "purge", "jobs", "--since", "1h"][..], "has deleted 3 messages of $queue/jobs"),
         (&["session", "disconnect", "pump-3"], "has disconnected pump-3"),
         (&["store", "verify"], "has started a store verify"),
-        (&["reload"], "has reloaded: no file has changed"),
+        (&["reload"], "has reloaded: no changed file was applied"),
     ] {
         let done = gateway.run(command);
         assert!(done.status.success(), "{command:?}: {}", done.output);

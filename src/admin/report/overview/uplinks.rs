@@ -1,7 +1,7 @@
 //! The outages and the data volume of each connection to a central broker, since the start.
 //!
 //! An outage lasts from the failure to the first good login or health check at the broker that has failed. The
-//! wait for the failback is kept apart, and the failback is no outage. None is listed that this process has not seen.
+//! wait for the failback is kept apart, and the failback is no outage. None is listed that the gateway has not seen.
 //!
 //! Both come from the samples of a status, so several outages between two samples count as one. Times are the
 //! process's uptime. Bounds for each connection: [`OUTAGES_MAX`] outages, [`VOLUMES_MAX`] byte counts.
@@ -168,8 +168,11 @@ impl UplinkHistory {
         }
         // A failback has a short gap too, in which the link still has the primary's error.
         let has_failed = error.is_some() && !self.outages.iter().any(|recorded| recorded.is_at_standby);
+        // A stored outage may have ended before a crash, unless messages wait that were stored with it.
+        let is_stored = status.bridges.iter().any(|it| it.name == link.bridge() && it.had_backlog_at_start());
+        let seen_millis = if is_stored { u64::MAX } else { status.uptime_ms };
         let millis = match offline_ms {
-            Some(millis) if has_failed || millis.min(status.uptime_ms) >= CONNECTING_MILLIS => millis,
+            Some(millis) if has_failed || millis.min(seen_millis) >= CONNECTING_MILLIS => millis,
             None if has_reconnected => link.progress.last_outage_ms,
             _ => return,
         };

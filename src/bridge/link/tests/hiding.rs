@@ -19,7 +19,8 @@ fn hiding(messages: &[(&str, usize, Option<u64>)], age_secs_max: Option<u32>) ->
     let published = at(0).wall;
     for ((topic, bytes, expiry_secs), n) in messages.iter().zip(1..) {
         let expires = expiry_secs.map(|secs| published.plus_secs(secs));
-        let head = MessageHead { published, expires, ..MessageHead::default() };
+        let retain = topic.starts_with("$online/");
+        let head = MessageHead { published, expires, retain, ..MessageHead::default() };
         let delivery = delivery(n, Message::new(topic, &vec![0; *bytes], head));
         link.handle_event(Priority::Normal, ClientEvent::Deliver(delivery), at(0)).unwrap();
     }
@@ -81,4 +82,14 @@ fn a_short_lived_alarm_probes_at_once_at_any_size() {
     let alarm = delivery(1, Message::new("alarm", &vec![0; 50_000], head));
     link.handle_event(Priority::High, ClientEvent::Deliver(alarm), at(SECOND)).unwrap();
     assert_eq!(round(&mut link, 1), ["alarm"]);
+}
+
+#[test]
+fn a_presence_state_neither_ends_the_wait_nor_waits() {
+    for outcome in [UpstreamOutcome::Acknowledged, UpstreamOutcome::Unrouted] {
+        let mut link = hiding(&[("$online/pump", 20, None), ("report", 2_000, None)], None);
+        link.handle_timeout(at(0));
+        assert_eq!(exchange(&mut link, outcome, 0)[0], "$online/pump");
+        assert!(link.is_hiding_filters());
+    }
 }

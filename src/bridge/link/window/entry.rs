@@ -1,6 +1,7 @@
 //! One delivery in the window.
 
 use tidegate_model::bridge::mark::DeliveryMark;
+use tidegate_model::presence::PRESENCE_PREFIX;
 use tidegate_model::{Delivery, DeliveryId, Message, MessageHead, Mono, Priority};
 
 use super::adaptive::InFlightAmount;
@@ -102,6 +103,11 @@ impl Entry {
     /// Whether the entry is a copy of a retained value that the central broker may lack, and no publication.
     pub(crate) fn is_resent_value(&self) -> bool {
         self.is_resent_value
+    }
+
+    /// Whether the entry is a client's presence state. Those have subscribers of their own, such as a dashboard.
+    pub(crate) fn is_presence_state(&self) -> bool {
+        self.message.retain() && self.message.topic_bytes().starts_with(PRESENCE_PREFIX.as_bytes())
     }
 
     /// Whether the entry is a job or the copy of a retained message, which is sent whatever its age.

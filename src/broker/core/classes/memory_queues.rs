@@ -138,13 +138,12 @@ impl Dispatcher {
         );
     }
 
-    /// Frees memory by dropping the oldest quarter of the largest unstored queue, but only if that queue is
-    /// for topics with the durability `memory`. Returns `false` otherwise.
+    /// Frees memory by dropping the oldest quarter of the largest queue for topics with the durability `memory`.
+    /// Returns `false` if none holds a message.
     pub(in crate::core) fn reclaim_in_memory(&mut self) -> bool {
-        let Some((memory, key)) = self.largest_volatile() else { return false };
-        if memory == 0 || !self.owners().is_in_memory(&self.queues[key]) {
-            return false;
-        }
+        let largest =
+            self.largest_volatile(|queue| queue.cache_len() > 0 && self.owners().is_in_memory(queue));
+        let Some((memory, key)) = largest else { return false };
         while self.queues[key].cache_memory() > memory / 4 * 3 {
             if !self.drop_oldest(key, DropCause::MemoryFull) {
                 break;
@@ -160,7 +159,7 @@ impl Dispatcher {
         if self.queues[needy].cache_memory() >= self.budget.bytes_max() / 16 {
             return false;
         }
-        let Some((memory, key)) = self.largest_volatile().filter(|(_, key)| *key != needy) else {
+        let Some((memory, key)) = self.largest_volatile(|_| true).filter(|(_, key)| *key != needy) else {
             return false;
         };
         while self.queues[key].cache_memory() > memory / 4 * 3
@@ -171,9 +170,9 @@ impl Dispatcher {
         true
     }
 
-    /// The memory-only queue that takes the most memory, after that memory.
-    fn largest_volatile(&self) -> Option<(usize, QueueKey)> {
-        let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
+    /// The memory-only queue that takes the most memory among those that `count`, after that memory.
+    fn largest_volatile(&self, counts: impl Fn(&Queue) -> bool) -> Option<(usize, QueueKey)> {
+        let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile() && counts(queue));
         volatile.map(|(key, queue)| (queue.cache_memory(), key)).max()
     }
 }

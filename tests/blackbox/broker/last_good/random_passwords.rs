@@ -25,7 +25,9 @@ type Logins = BTreeSet<(&'static str, &'static str)>;
 /// A password file that is not damaged.
 struct SoundFile {
     text: String,
-    has_invalid_line: bool,
+    has_malformed_line: bool,
+    /// The users whose valid line is followed by another.
+    with_second_line: Vec<&'static str>,
 }
 
 /// A gateway, and a way to its TLS listener for each of [`CERTIFIED`].
@@ -42,7 +44,8 @@ fn hash(password: &str) -> String {
 }
 
 fn draw_sound_file(random: &mut Random) -> SoundFile {
-    let mut file = SoundFile { text: "# users\n".into(), has_invalid_line: false };
+    let mut file =
+        SoundFile { text: "# users\n".into(), has_malformed_line: false, with_second_line: Vec::new() };
     for user in USERS {
         let password = PASSWORDS[random.below(2) as usize];
         let valid = format!("{user}:{}\n", hash(password));
@@ -61,8 +64,13 @@ fn draw_sound_file(random: &mut Random) -> SoundFile {
         match random.below(5) {
             0 => file.text += &removed[random.below(removed.len() as u64) as usize],
             1 => {
-                file.text += &invalid[random.below(invalid.len() as u64) as usize];
-                file.has_invalid_line = true;
+                let lines = &invalid[random.below(invalid.len() as u64) as usize];
+                file.text += lines;
+                if lines.starts_with(&valid) {
+                    file.with_second_line.push(user);
+                } else {
+                    file.has_malformed_line = true;
+                }
             }
             _ => file.text += &valid.repeat(1 + random.below(2) as usize),
         }
@@ -169,9 +177,10 @@ fn exactly_the_users_of_the_last_undamaged_password_file_log_in() {
         if random.below(3) == 0 {
             let user = USERS[random.below(USERS.len() as u64) as usize];
             let done = run_program(&["passwd", "-D", "passwords", user], gateway.folder());
-            assert_eq!(done.status.success(), !file.has_invalid_line, "{}", done.output);
+            assert_eq!(done.status.success(), !file.has_malformed_line, "{}", done.output);
             if done.status.success() {
                 file.text += &format!("{user}:!\n");
+                file.with_second_line.retain(|other| *other != user);
             }
         }
 
@@ -181,7 +190,7 @@ fn exactly_the_users_of_the_last_undamaged_password_file_log_in() {
         } else {
             in_force = admitted_by(&file.text);
         }
-        let has_mistake = is_damaged || file.has_invalid_line;
+        let has_mistake = is_damaged || file.has_malformed_line || !file.with_second_line.is_empty();
         let on_disk = fs::read_to_string(gateway.folder().join("passwords"));
         let scene = format!("round {round}: {on_disk:?}");
 

@@ -475,7 +475,10 @@ fn a_queue_drops_while_it_is_full_and_its_loss_is_listed_for_an_hour() {
         found[10].as_deref(),
         Some("The queue jobs is full and drops messages. 7 were dropped in the last hour.")
     );
-    assert_eq!(found[60].as_deref(), Some("The queue jobs dropped 7 messages. The last one was 50 min ago."));
+    assert_eq!(
+        found[60].as_deref(),
+        Some("The queue jobs dropped 7 messages. A limit was reached. The last one was 50 min ago.")
+    );
     assert_eq!(found[80], None);
 }
 

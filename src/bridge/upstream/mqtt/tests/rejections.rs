@@ -225,6 +225,34 @@ fn a_filter_is_subscribed_although_one_of_higher_qos_covers_it() {
     assert!(has_filter(&subscribe, "plant/setpoint") && has_filter(&subscribe, "plant/#"));
 }
 
+fn with_covered_filter(protocol: MqttVersion) -> MqttClient {
+    let rule = |filter: &str, qos| Rule { filter: filter.into(), qos, retain: false, ..Rule::default() };
+    let inbound =
+        vec![rule("a/#", tidegate_model::Qos::AtLeastOnce), rule("a/set", tidegate_model::Qos::AtMostOnce)];
+    MqttClient::new(LinkConfig { inbound, protocol, ..config(0) })
+}
+
+/// Mosquitto sends one copy, at the QoS of either filter, and drops the retained messages beyond its queue.
+#[test]
+fn with_mqtt_311_a_covered_filter_comes_first_and_has_the_qos_of_the_wider_one() {
+    let mut session = with_covered_filter(MqttVersion::V4);
+    open(&mut session, 0);
+    receive(&mut session, &[0x20, 2, 0, 0], 0);
+    assert!(written(&mut session).remove(0).1.ends_with(b"a/set\x01\0\x03a/#\x01"));
+}
+
+#[test]
+fn a_rejected_filter_is_no_problem_while_a_wider_one_is_granted() {
+    for (wider, rejected) in [(1, &[][..]), (0x87, &["a/set", "a/#"])] {
+        let mut session = with_covered_filter(MqttVersion::V5);
+        open(&mut session, 0);
+        receive(&mut session, &[0x20, 5, 0, 0, 2, 0x29, 0], 0);
+        let (_, subscribe) = written(&mut session).remove(0);
+        let outcomes = receive(&mut session, &[0x90, 5, subscribe[0], subscribe[1], 0, 0x87, wider], 0);
+        assert_eq!(rejected_filters(&outcomes), rejected);
+    }
+}
+
 /// VerneMQ rejects all filters of a SUBSCRIBE if one is forbidden.
 #[test]
 fn a_rejected_filter_is_asked_for_alone() {

@@ -15,17 +15,11 @@ const SHORT_PAUSE_MILLIS: u64 = 60_000;
 
 /// A sentence on the primary, from a failover until the failback. Otherwise it is empty.
 pub(super) fn primary_outage(link: &LinkSnapshot, now: u64) -> String {
-    let time = |from: u64, to: u64| span(to.saturating_sub(from) / 1000);
+    let Some(failed) = link.home_away_since else { return String::new() };
+    let ago = |then: u64| span(now.saturating_sub(then) / 1000);
     let why = link.home_error.as_deref().map(|error| format!(": {}", cause(error))).unwrap_or_default();
-    match (link.home_away_since, link.home_back_since) {
-        (Some(failed), Some(back)) => format!(
-            "Its primary was down for {}, and has responded for {}.",
-            time(failed, back),
-            time(back, now)
-        ),
-        (Some(failed), None) => format!("Its primary failed {} ago{why}.", time(failed, now)),
-        (None, _) => String::new(),
-    }
+    let back = link.home_back_since.map(|back| format!(" It has accepted logins for {}.", ago(back)));
+    format!("Its primary failed {} ago{why}.{}", ago(failed), back.unwrap_or_default())
 }
 
 /// When the backoff ends and how to skip it. Empty for an ordinary, short one.
@@ -53,7 +47,7 @@ pub(super) fn offline_remedy(link: &LinkSnapshot, files: &BridgeFiles) -> String
             )
         }
         Some(LinkStage::Login) if link.login_hint == Some(LoginHint::NeedsMqtt5) => {
-            advice::NEEDS_MQTT5.to_owned()
+            join([remedy_without_files(link.failed_stage), advice::NEEDS_MQTT5])
         }
         Some(LinkStage::Login) if link.rejected => {
             let retry = files.secret_path().map(|path| format!("A change of {path} is tried at once."));
