@@ -73,16 +73,6 @@ impl PacketIds {
         Some(id)
     }
 
-    /// Marks the identifier of a message of an earlier connection as in use. Returns whether it was free.
-    pub fn reserve_message(&mut self, id: PacketId) -> bool {
-        let free = self.table.get(id).is_none();
-        if free {
-            self.table.set(id, MESSAGE);
-            self.messages += 1;
-        }
-        free
-    }
-
     /// Gives an identifier back. Returns whether it was in use.
     #[inline]
     pub fn release(&mut self, id: PacketId) -> bool {
@@ -302,8 +292,7 @@ mod tests {
     #[test]
     fn identifiers_wrap_around_those_in_use() {
         let mut ids = PacketIds::new(2);
-        assert!(ids.reserve_message(PacketId::MIN));
-        assert!(!ids.reserve_message(PacketId::MIN));
+        assert_eq!(ids.allocate_message(), Some(PacketId::MIN));
         for expected in (2..=u16::MAX).chain([2]) {
             assert_eq!(ids.allocate_message().map(PacketId::get), Some(expected));
             assert_eq!(ids.allocate_message(), None, "the window is full");

@@ -82,7 +82,7 @@ impl Link {
         if entry.is_pack() {
             return self.on_unrouted_pack(tag, is_narrow, now);
         }
-        if entry.is_resent_value() || entry.is_presence_state() {
+        if entry.needs_no_subscriber() {
             return self.on_acknowledged(tag, true, now);
         }
 

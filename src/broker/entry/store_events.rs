@@ -5,7 +5,8 @@ use std::time::Duration;
 use tidegate_model::rejections::RejectionCause;
 use tidegate_model::{CloseReason, ConnId, Now, Page, StoreEvent};
 
-use crate::{Broker, HangChange, Phase};
+use crate::state::journal::HangChange;
+use crate::{Broker, Phase};
 
 impl Broker {
     /// Whether an acknowledgement for `conn` is held for longer than a commit takes, so that its client may get

@@ -48,6 +48,11 @@ fn imports_point_down(file: &File) -> Vec<String> {
     let is_below = |name: &str| FLOORS[floor..].contains(&name) || ["Broker", "Phase"].contains(&name);
     let code = file.lines().filter(|(_, line)| !line.trim_start().starts_with("//"));
     let paths = code.flat_map(|(number, line)| line.split("crate::").skip(1).map(move |path| (number, path)));
+    // Each name of a group counts, as in `crate::{Broker, Phase}`.
+    let paths = paths.flat_map(|(number, path)| {
+        let names = path.strip_prefix('{').map_or(vec![path], |group| group.split(", ").collect());
+        names.into_iter().map(move |name| (number, name))
+    });
     let first_name =
         |path: &'_ str| path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap().to_owned();
     let upward = paths.filter(|(_, path)| !is_below(&first_name(path)) && first_name(path) != "tests");
@@ -101,6 +106,7 @@ fn a_floor_of_the_broker_imports_only_from_itself_and_from_below() {
     hold(imports_point_down);
     caught(imports_point_down, 1, "src/broker/core/timers.rs", "use crate::features::expected::DeviceId;");
     caught(imports_point_down, 1, "src/broker/state/queue/mod.rs", "use crate::BrokerStats;");
+    caught(imports_point_down, 1, "src/broker/entry/tick.rs", "use crate::{Broker, BrokerStats};");
     caught(imports_point_down, 1, "src/broker/alarms.rs", "");
     caught(
         imports_point_down,

@@ -167,7 +167,7 @@ impl ProbeSchedule {
         self.round_at =
             Some(now.plus_millis((waited / PAUSE_DIVISOR).clamp(PAUSE_MILLIS_MIN, PAUSE_MILLIS_MAX)));
         let Some(head) = window.peek().map(stream_of) else { return };
-        for entry in entries(window).filter(|entry| entry.is_resent_value()) {
+        for entry in entries(window).filter(|entry| entry.needs_no_subscriber()) {
             self.probe_at_once(stream_of(entry));
         }
 
@@ -204,10 +204,10 @@ fn probe_on(
     window.oldest_on(priority, topic).filter(|tag| !window.get(*tag).is_some_and(is_too_large))
 }
 
-/// The oldest message of each priority and topic, without resent values, which show nothing.
+/// The oldest message of each priority and topic, without resent values and presence states, which show nothing.
 pub(super) fn possible_probes(window: &Window) -> BTreeMap<(Priority, &str), &Entry> {
     let mut oldest = BTreeMap::new();
-    for entry in entries(window).filter(|entry| !entry.is_resent_value()) {
+    for entry in entries(window).filter(|entry| !entry.needs_no_subscriber()) {
         oldest.entry((entry.priority(), entry.message().topic())).or_insert(entry);
     }
     oldest

@@ -8,8 +8,9 @@ use crate::requests::SessionPresence;
 /// A link with `topic # both` that has found its session lost. Each message of its backlog has a topic, the
 /// size of its payload, and the seconds until it expires.
 fn hiding(messages: &[(&str, usize, Option<u64>)], age_secs_max: Option<u32>) -> Link {
-    let config =
+    let mut config =
         LinkConfig { subscriber_wait_millis: 600_000, inbound: vec![Rule::default()], ..config(1, false) };
+    config.out.push(Rule { filter: "$online/#".into(), ..Rule::default() });
     let mut link = Link::new(config, 3);
     link.handle_attached();
     let saved_subscribers = ["subscribed 0".into()].into();
@@ -87,9 +88,9 @@ fn a_short_lived_alarm_probes_at_once_at_any_size() {
 #[test]
 fn a_presence_state_neither_ends_the_wait_nor_waits() {
     for outcome in [UpstreamOutcome::Acknowledged, UpstreamOutcome::Unrouted] {
-        let mut link = hiding(&[("$online/pump", 20, None), ("report", 2_000, None)], None);
-        link.handle_timeout(at(0));
-        assert_eq!(exchange(&mut link, outcome, 0)[0], "$online/pump");
+        let mut link = hiding(&[("$online/pump", 20, None)], None);
+        assert_eq!(exchange(&mut link, outcome, 0), ["$online/pump"]);
         assert!(link.is_hiding_filters());
+        assert_eq!(round(&mut link, 5), [""; 0]);
     }
 }

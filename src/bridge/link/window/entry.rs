@@ -110,6 +110,11 @@ impl Entry {
         self.message.retain() && self.message.topic_bytes().starts_with(PRESENCE_PREFIX.as_bytes())
     }
 
+    /// Whether the entry need not wait for a subscriber, since the central broker retains all that matters of it.
+    pub(crate) fn needs_no_subscriber(&self) -> bool {
+        self.is_resent_value || self.is_presence_state()
+    }
+
     /// Whether the entry is a job or the copy of a retained message, which is sent whatever its age.
     pub(crate) fn is_exempt_from_age_max(&self) -> bool {
         self.is_exempt_from_age_max

@@ -14,8 +14,9 @@ use crate::core::observe::verbose;
 use crate::core::publish::backpressure::CommandOutcome;
 use crate::core::sessions::Departure;
 use crate::features::ack_watch::AckLimit;
+use crate::features::durable_subscriptions::{DurableError, DurableName};
 use crate::state::journal::CommitPoint;
-use crate::{Broker, DurableError, DurableName, Phase};
+use crate::{Broker, Phase};
 
 impl Broker {
     /// Opens a session for a client that has proved who it is.

@@ -176,7 +176,8 @@ fn exactly_the_users_of_the_last_undamaged_password_file_log_in() {
         write(gateway, "passwords", &file.text);
         if random.below(3) == 0 {
             let user = USERS[random.below(USERS.len() as u64) as usize];
-            let done = run_program(&["passwd", "-D", "passwords", user], gateway.folder());
+            let path = gateway.folder().join("passwords");
+            let done = run_program(&["passwd", "-D", path.to_str().unwrap(), user], gateway.folder());
             assert_eq!(done.status.success(), !file.has_malformed_line, "{}", done.output);
             if done.status.success() {
                 file.text += &format!("{user}:!\n");

@@ -16,11 +16,9 @@ fn of_rejections(name: &str) -> Vec<Remedy> {
     let who = RejectedPeer { client: Some(name), user: Some(name), address: None };
     let remedy = |cause: &RejectionCause| {
         let rejection = Rejection { topic: Some(name), ..Rejection::new(*cause, who, name) };
-        RejectionLog::default()
-            .record(rejection, Now { mono: Mono(0), wall: Wall(0) })
-            .unwrap()
-            .entry
-            .remedy()
+        let mut log = RejectionLog::default();
+        log.record(rejection, Now { mono: Mono(0), wall: Wall(0) });
+        log.entries()[0].remedy()
     };
     RejectionCause::ALL.iter().map(remedy).collect()
 }
