@@ -90,7 +90,9 @@ fn key(name: &QueueName) -> (&'static str, String) {
 
 fn run(before: &[Change], job: &Job, between: &[Change]) {
     let mut site = Site::new();
-    before.iter().for_each(|change| site.change(change));
+    for change in before {
+        site.change(change);
+    }
     let (from, to) = match *job {
         Job::Purge(typed) => (site.resolve(typed), None),
         Job::Move(typed, target) => (site.resolve(typed), Some(site.resolve(target))),
@@ -101,7 +103,9 @@ fn run(before: &[Change], job: &Job, between: &[Change]) {
     };
     let counted = site.0.broker.messages_in(&from).unwrap_or(0);
     let ends = Some(site.0.broker.queue_ends(&from).unwrap_or_default().into());
-    between.iter().for_each(|change| site.change(change));
+    for change in between {
+        site.change(change);
+    }
     let is_deleted =
         between.iter().any(|it| matches!(it, Change::Delete(label) if QueueName::named(label) == from));
 
@@ -150,6 +154,8 @@ fn job() -> impl Strategy<Value = Job> {
 }
 
 proptest! {
+    #![proptest_config(tidegate_model::testing::proptest_config())]
+
     #[test]
     fn no_purge_move_or_dead_letter_reaches_another_queue(before in changes(), job in job(), between in changes()) {
         run(&before, &job, &between);

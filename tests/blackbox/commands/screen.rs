@@ -151,7 +151,7 @@ fn every_command_fits_80_by_24_with_its_verdict_in_view() {
         ("store compact", "Compacted the store"),
         (&backup, "Wrote the backup"),
         ("reload", "reloaded"),
-        ("log", "has reloaded"),
+        ("log", "configuration reloaded"),
         ("check", "OK: the broker starts"),
         ("open", "The web UI is disabled"),
     ] {

@@ -109,7 +109,11 @@ fn begin(seed: u64) -> Run {
         disk_part: WHOLE_DISK,
     };
     let limits = BrokerConfig { queue, topic_rules: vec![in_memory], ..limits() };
-    let mut world = World::new(seed, limits, draw_on_denial(random_links(random, &hosts), random));
+    let mut links = draw_on_denial(random_links(random, &hosts), random);
+    for rule in links.iter_mut().flat_map(|link| &mut link.out) {
+        rule.last_value_only = rule.qos == QOS0 && !rule.keep_qos0 && seed.is_multiple_of(2);
+    }
+    let mut world = World::new(seed, limits, links);
     world.net.capture = Some(Vec::new());
     Run::of(world, hosts)
 }

@@ -30,6 +30,8 @@ remote_prefix = "site/"
 client = "battery-*"
 within = "2s"
 "#;
+/// In 13 and 18 the gateway loses power after its date has been ahead.
+const SEEDS: std::ops::Range<u64> = 11..19;
 const BATTERIES: usize = 3;
 const SECONDS: u64 = 180;
 const USER_PROPERTY: u8 = 0x26;
@@ -47,7 +49,9 @@ pub struct Order {
     deadline: u64,
     /// Whether nothing can delay it until its deadline.
     has_time: bool,
-    /// Whether the gateway's date has been right ever since it was sent.
+    /// The gateway's boot when it was sent.
+    boot: u64,
+    /// Whether the gateway's date has been right ever since it was sent, and has told all downtime.
     has_right_clock: bool,
     is_acknowledged: bool,
     has_arrived: bool,
@@ -90,6 +94,7 @@ impl World {
         self.orders.push(Order {
             deadline,
             has_time,
+            boot: self.gateways[0].date_error().boot,
             has_right_clock: true,
             is_acknowledged: false,
             has_arrived: false,
@@ -98,10 +103,12 @@ impl World {
     }
 
     fn follow_clock(&mut self) {
-        if self.gateways[0].date_error().millis != 0 {
-            for order in &mut self.orders {
-                order.has_right_clock = false;
-            }
+        let error = self.gateways[0].date_error();
+        self.was_date_ahead |= error.millis > 0;
+        for order in &mut self.orders {
+            // The calendar counts no downtime while the date is behind one that it has seen (`device-commands.md`).
+            let misses_downtime = self.was_date_ahead && order.boot != error.boot;
+            order.has_right_clock &= error.millis == 0 && !misses_downtime;
         }
     }
 
@@ -221,7 +228,7 @@ pub fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Tally {
 #[test]
 #[ignore = "slow"]
 fn no_order_is_late_and_each_state_is_true() {
-    let tally = run_all(seeds::seeds_in("TIDEGATE_CHAIN_SEEDS").unwrap_or(super::FIXED));
+    let tally = run_all(seeds::seeds_in("TIDEGATE_CHAIN_SEEDS").unwrap_or(SEEDS));
     tally.require(&["orders in time", "orders withheld", "fault: date is set", "fault: black hole"]);
 }
 

@@ -115,6 +115,8 @@ pub struct World {
     pub ledgers: Ledgers,
     pub reports: Reports,
     pub orders: Vec<Order>,
+    /// Whether the date of the gateway that gets the orders has ever been ahead.
+    pub was_date_ahead: bool,
     pub first_sends: FirstSends,
     pub flow: Option<Flow>,
     pub tally: Tally,
@@ -171,6 +173,7 @@ impl World {
             ledgers: Ledgers::default(),
             reports: Reports::default(),
             orders: Vec::new(),
+            was_date_ahead: false,
             first_sends: FirstSends::default(),
             flow: None,
             tally: Tally::default(),

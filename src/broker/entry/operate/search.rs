@@ -1,6 +1,6 @@
 //! Operators look for messages by conditions, and move or remove just those.
 //!
-//! Each call deals with one [part](super::parts) of one queue, and says where to continue: so a search
+//! Each call deals with one [part](QueuePart) of one queue, and says where to continue: so a search
 //! through a million messages blocks nobody. The queues of a bridge are searched one after the other.
 
 use std::ops::Range;

@@ -142,7 +142,7 @@ impl Broker {
         names
     }
 
-    /// Gives a bridge the response to a [remote request](RemoteRequest). It is lost if the central
+    /// Gives a bridge the response to a [remote request](super::RemoteRequest). It is lost if the central
     /// broker is offline. Its topic begins with `FLEET_RESPONSE_PREFIX`.
     pub fn respond_to_request(&mut self, link: &str, response: &Message) {
         let sessions = self.view().sessions;

@@ -96,7 +96,7 @@ impl BridgeServices {
         &self.saved_state
     }
 
-    /// Whether a [remote request](remote_requests) waits.
+    /// Whether a [remote request](RemoteRequest) waits.
     #[inline]
     pub fn has_requests(&self) -> bool {
         !self.requests.is_empty()

@@ -82,7 +82,7 @@ const SITUATIONS: &[Situation] = &[
     Situation {
         name: "QoS 0 after an outage", bridge: RULE,
         make: |site| site.cut().publish("plant/plug", 0, 50).await_term("/dropped/qos0_offline", 50).mend(),
-        says: &["The bridge dc has dropped 50 messages", "plant/plug", "keep_qos0"], never: &[FORWARDING],
+        says: &["Connected to dc", "The bridge dc has dropped 50 messages", "plant/plug", "keep_qos0"], never: &[FORWARDING],
     },
     Situation {
         name: "kept QoS 0 in an outage", bridge: KEEPS_QOS0, make: |site| site.cut().publish("plant/plug", 0, 50),
@@ -197,7 +197,7 @@ fn check(situation: &Situation) {
             let [text, hint] = ["text", "hint"].map(|field| problem[field].as_str().unwrap());
             let is_reported = problem["in_headline"] == true;
             assert!(
-                !said.contains(hint) && (is_reported || !said.contains(text)),
+                (hint.is_empty() || !said.contains(hint)) && (is_reported || !said.contains(text)),
                 "{}: {said}",
                 situation.name
             );

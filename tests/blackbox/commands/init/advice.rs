@@ -183,7 +183,10 @@ fn value(command: &str, argument: &str) -> &'static str {
 /// The command at the start of `text`, which follows `tidegate `, with values for its placeholders.
 fn command_in(text: &str) -> Option<String> {
     let clause = text.split(['"', '`', '\\', ')', ';', ',', '\n']).next()?.split(". ").next()?;
-    let mut words = clause.trim_end_matches('.').split(' ').map(|word| word.trim_matches('\'')).peekable();
+    // Keep the quotes that protect a `$` from the shell.
+    let words = clause.trim_end_matches('.').split(' ');
+    let mut words =
+        words.map(|word| if word.contains('$') { word } else { word.trim_matches('\'') }).peekable();
     let program = tidegate_cli::command();
     let mut command = &program;
     let mut path = Vec::new();
