@@ -131,14 +131,17 @@ impl Site {
     }
 
     fn admitted(&self) -> Logins {
-        let device = || Login::fresh(Version::V5, "device");
+        // Each login has its own ID, since the gateway may not yet have seen the last one's connection end.
+        let device = |user: &str, proof: &str| Login::fresh(Version::V5, &format!("{user} with {proof}"));
         let gets_in = |login: Login, address| login.ask(address).unwrap().connack.reason == 0;
 
         let all = USERS.into_iter().flat_map(|user| PASSWORDS.map(|password| (user, password)));
         let address = self.gateway.address();
-        let by_password = all.filter(|(user, password)| gets_in(device().user(user, password), address));
+        let by_password =
+            all.filter(|(user, password)| gets_in(device(user, password).user(user, password), address));
         let certified = CERTIFIED.into_iter().zip(&self.tunnels);
-        let by_certificate = certified.filter(|(_, tunnel)| gets_in(device(), tunnel.address()));
+        let by_certificate =
+            certified.filter(|(user, tunnel)| gets_in(device(user, CERTIFICATE), tunnel.address()));
         by_password.chain(by_certificate.map(|(user, _)| (user, CERTIFICATE))).collect()
     }
 
