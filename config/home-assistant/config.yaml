@@ -1,6 +1,6 @@
 # https://developers.home-assistant.io/docs/apps/configuration
 name: tidegate
-version: "0.18.0"
+version: "0.19.0"
 slug: tidegate
 description: MQTT broker that keeps messages on disk and forwards them to a central broker whenever the uplink allows
 arch:
