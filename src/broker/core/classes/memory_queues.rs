@@ -66,6 +66,19 @@ impl Dispatcher {
         self.sessions[session].attach_memory_group(key);
     }
 
+    /// Moves the backlogs of slow clients to disk, the largest first, until `message` fits into memory. So a message
+    /// of a `memory` topic costs them none of theirs. Call it before the plan, since it renumbers their queues.
+    pub(in crate::core) fn spill_slow_clients(&mut self, message: &Message) {
+        while !self.budget.fits_volatile_half(added_memory(message))
+            && !self.disk.store_is_full()
+            && let Some((1.., key)) = self.largest_volatile()
+            && !self.owners().is_in_memory(&self.queues[key])
+        {
+            self.spill_queue(key, true);
+            self.flow.give_up(&mut self.queues[key]);
+        }
+    }
+
     /// Makes room for `message` in a queue for `memory` topics: first by evicting cached messages of stored
     /// queues, then by dropping the queue's own oldest messages.
     pub(in crate::core) fn make_room_in_memory(&mut self, key: QueueKey, message: &Message) {
@@ -138,12 +151,13 @@ impl Dispatcher {
         );
     }
 
-    /// Frees memory by dropping the oldest quarter of the largest queue for topics with the durability `memory`.
-    /// Returns `false` if none holds a message.
+    /// Frees memory by dropping the oldest quarter of the largest memory-only queue, but only if that queue is
+    /// for topics with the durability `memory`. Returns `false` otherwise.
     pub(in crate::core) fn reclaim_in_memory(&mut self) -> bool {
-        let largest =
-            self.largest_volatile(|queue| queue.cache_len() > 0 && self.owners().is_in_memory(queue));
-        let Some((memory, key)) = largest else { return false };
+        let Some((memory @ 1.., key)) = self.largest_volatile() else { return false };
+        if !self.owners().is_in_memory(&self.queues[key]) {
+            return false;
+        }
         while self.queues[key].cache_memory() > memory / 4 * 3 {
             if !self.drop_oldest(key, DropCause::MemoryFull) {
                 break;
@@ -159,7 +173,7 @@ impl Dispatcher {
         if self.queues[needy].cache_memory() >= self.budget.bytes_max() / 16 {
             return false;
         }
-        let Some((memory, key)) = self.largest_volatile(|_| true).filter(|(_, key)| *key != needy) else {
+        let Some((memory, key)) = self.largest_volatile().filter(|(_, key)| *key != needy) else {
             return false;
         };
         while self.queues[key].cache_memory() > memory / 4 * 3
@@ -170,9 +184,9 @@ impl Dispatcher {
         true
     }
 
-    /// The memory-only queue that takes the most memory among those that `count`, after that memory.
-    fn largest_volatile(&self, counts: impl Fn(&Queue) -> bool) -> Option<(usize, QueueKey)> {
-        let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile() && counts(queue));
+    /// The memory-only queue that takes the most memory, after that memory.
+    fn largest_volatile(&self) -> Option<(usize, QueueKey)> {
+        let volatile = self.queues.iter().filter(|(_, queue)| queue.is_volatile());
         volatile.map(|(key, queue)| (queue.cache_memory(), key)).max()
     }
 }

@@ -204,8 +204,8 @@ impl Dispatcher {
 
     /// Frees `memory` bytes for one more message of a memory-only queue, and returns whether that has worked.
     /// Cached messages of stored queues are evicted first. Then the queue drops its oldest messages if its
-    /// policy is `drop-head`, and last the largest queue for `memory` topics drops some. A clean session's queue does
-    /// that only on a full disk, since its messages were not sent under such a rule.
+    /// policy is `drop-head`, and last the largest memory-only queue drops some: one for `memory` topics, or on a
+    /// full disk any.
     fn make_volatile_room(&mut self, key: QueueKey, memory: usize) -> bool {
         let queue = &self.queues[key];
         let drops_oldest = queue.overflow() == Overflow::DropHead;

@@ -165,6 +165,9 @@ impl Dispatcher {
         let storage = self.classes.storage(rule_index);
         if storage.in_memory {
             self.make_memory_queues(routes);
+            if routes.iter().any(|route| route.grant.qos.min(message.qos()) != Qos::AtMostOnce) {
+                self.spill_slow_clients(message);
+            }
         }
 
         topic_order::send_older_on_routes(self, routes, message, now);

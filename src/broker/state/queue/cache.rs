@@ -212,8 +212,13 @@ impl MemoryBudget {
 
     /// Whether `bytes` more fit into the half that queues without a copy in the store may take, so that they
     /// cannot starve the others.
+    pub(crate) fn fits_volatile_half(&self, bytes: usize) -> bool {
+        self.volatile + bytes <= self.bytes_max / 2
+    }
+
+    /// Whether a queue without a copy in the store may take `bytes` more.
     pub(crate) fn has_volatile_room(&self, bytes: usize) -> bool {
-        self.volatile + bytes <= self.bytes_max / 2 && self.has_room(bytes)
+        self.fits_volatile_half(bytes) && self.has_room(bytes)
     }
 
     /// Bytes that a queue may still take; `volatile`: one without a copy in the store.

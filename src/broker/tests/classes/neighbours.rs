@@ -3,12 +3,18 @@
 use super::*;
 
 #[test]
-fn a_message_of_a_memory_topic_costs_no_clean_session_a_message() {
+fn a_message_of_a_memory_topic_costs_no_other_session_a_message() {
     let mut rig = Rig::with(BrokerConfig { queue_memory_bytes_max: 8 << 20, ..limits() });
     let viewer = rig.connect_with("viewer", |_| {});
-    rig.subscribe(viewer, "memory/#", Qos::AtLeastOnce);
+    rig.subscribe(viewer, "memory/picture", Qos::AtLeastOnce);
     rig.lose(viewer);
+    let logger = rig.connect_with("logger", |_| {});
+    rig.subscribe(logger, "memory/reading", Qos::AtLeastOnce);
+    rig.lose(logger);
     let sender = rig.transient("sender");
+    for _ in 0..50 {
+        rig.publish(sender, "memory/reading", "21.5", Qos::AtLeastOnce, 1);
+    }
     let workers = Vec::from_iter((0..20).map(|number| {
         let worker = rig.connect_with(&format!("worker-{number}"), |request| {
             request.expiry = SessionExpiry::After(0);
@@ -30,6 +36,10 @@ fn a_message_of_a_memory_topic_costs_no_clean_session_a_message() {
     rig.publish(sender, "memory/picture", &"x".repeat(400_000), Qos::AtLeastOnce, 1);
     for worker in workers {
         assert_eq!(rig.drain(worker).len(), 21);
+    }
+    for (client, count) in [("logger", 50), ("viewer", 1)] {
+        let conn = rig.connect_with(client, |_| {});
+        assert_eq!(rig.drain(conn).len(), count, "{client}");
     }
 }
 
