@@ -253,6 +253,20 @@ fn a_rejected_filter_is_no_problem_while_a_wider_one_is_granted() {
     }
 }
 
+#[test]
+fn a_filter_that_ends_connections_is_no_problem_beside_a_wider_one() {
+    let mut session = with_covered_filter(MqttVersion::V5);
+    for _ in 0..6 {
+        let (outcomes, subscribe) = resume(&mut session, 0);
+        assert_eq!(rejected_filters(&outcomes), [""; 0]);
+        if !has_filter(&subscribe.unwrap(), "a/set") {
+            return;
+        }
+        session.lost("closed".into(), Mono(0));
+    }
+    panic!("the filter is never left out");
+}
+
 /// VerneMQ rejects all filters of a SUBSCRIBE if one is forbidden.
 #[test]
 fn a_rejected_filter_is_asked_for_alone() {
