@@ -4,7 +4,8 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use tidegate_admin::http::listener::CertificateSource;
@@ -48,8 +49,8 @@ pub struct BackgroundThreadInputs {
     pub clock: LinkClock,
     /// The web UI's TLS certificate; `None` if it is served without TLS.
     pub certificate: Option<Arc<dyn CertificateSource>>,
-    /// See [`AdminOptions::served_url`].
-    pub served_url: Arc<OnceLock<String>>,
+    /// See [`AdminOptions::is_served`].
+    pub is_served: Arc<AtomicBool>,
     /// The file in which the web UI changes users.
     pub web_ui_password_file: PathBuf,
     /// The broker's configuration, against which the admin interface checks topics.
@@ -64,7 +65,7 @@ pub fn start(settings: &Settings, parts: BackgroundThreadInputs) -> io::Result<B
     let admin = AdminOptions {
         socket: settings.admin.socket.clone(),
         http: settings.admin.http,
-        served_url: Arc::clone(&parts.served_url),
+        is_served: Arc::clone(&parts.is_served),
         certificate: parts.certificate.clone(),
         plain_remote: settings.admin.plain_remote,
         names: settings.admin.names.clone().into(),

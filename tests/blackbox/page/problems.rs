@@ -175,8 +175,7 @@ fn the_page_has_open_commands_and_their_outcomes_and_says_that_a_count_includes_
 }
 
 #[test]
-#[ignore = "slow"]
-fn a_held_port_of_the_web_ui_is_a_notice_until_it_is_free() {
+fn a_held_port_of_the_web_ui_is_a_notice_and_stays_with_its_owner() {
     let port = free_port();
     let holder = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
     let gateway = GatewayOptions::new().set(&format!("admin.http=127.0.0.1:{port}")).start();
@@ -184,16 +183,7 @@ fn a_held_port_of_the_web_ui_is_a_notice_until_it_is_free() {
     assert_eq!([&held["state"], &held["problems"][0]["code"]], ["ready", "web_ui_unbound"]);
     assert!(!gateway.run(&["open"]).output.contains("#key="));
 
-    // The other program may only be restarting, so its port stays free for a while.
     drop(holder);
-    std::thread::sleep(Duration::from_millis(3500));
-    assert!(!gateway.run(&["open"]).output.contains("#key="));
-
-    std::thread::sleep(Duration::from_secs(15));
-    gateway.await_line(&["the web UI is served"]);
-    assert!(gateway.run(&["open"]).output.contains(&format!("127.0.0.1:{port}/#key=")));
-    eventually("no notice", PATIENCE, || {
-        let problems = health(&gateway)["problems"].take();
-        if problems == json!([]) { Ok(()) } else { Err(problems.to_string()) }
-    });
+    assert_eq!(health(&gateway)["problems"][0]["code"], "web_ui_unbound");
+    std::net::TcpListener::bind(("127.0.0.1", port)).expect("the owner can start again");
 }
