@@ -53,7 +53,7 @@ impl FromRequestParts<Requester> for QueueInPath {
     }
 }
 
-/// The queue that is meant by `typed`. With `from`, it is the target of a move out of that queue.
+/// The queue that is meant by `typed`. With `from`, it is the target of a move out of the queue that was typed so.
 pub(super) async fn resolve(
     broker: &Requester,
     typed: &str,

@@ -140,13 +140,13 @@ async fn check_seen(broker: &Requester, name: &QueueName, seen: Option<u64>) -> 
 async fn move_messages(
     State(broker): State<Requester>,
     Extension(jobs): Extension<JobLog>,
-    QueueInPath { meant: queue, .. }: QueueInPath,
+    QueueInPath { typed, meant: queue }: QueueInPath,
     Actor(by): Actor,
     user: Option<Extension<PasswordUser>>,
     Json(body): Json<ChangeBody>,
 ) -> Result<Json<Value>> {
     let to = match &body.to {
-        Some(typed) => Some(resolve(&broker, typed, Some(&queue)).await?),
+        Some(to) => Some(resolve(&broker, to, Some(&typed)).await?),
         None => None,
     };
     // Check the ACL with the target queue's name as the topic: the messages' own topics are not known here.

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::harness::{Gateway, Login, Message, Version, admin, free_port};
+use crate::harness::{Gateway, GatewayOptions, Login, Message, Version, admin, free_port};
 use crate::interop::tools::chromium;
 use crate::page::devtools::Browser;
 use crate::page::{
@@ -283,4 +283,19 @@ fn a_purge_deletes_only_what_its_dialog_has_counted_and_never_a_bridge_of_that_n
     move_to(&mut browser, "dc", "$bridge/dc");
     shows(&mut browser, "Moved 40 messages to the bridge dc.");
     gateway.await_line(&["has moved 40 messages of $queue/dc to $bridge/dc"]);
+}
+
+#[test]
+fn a_bridges_bare_name_as_source_and_target_moves_nothing() {
+    let bridge = format!(
+        "[[bridge]]\nname = 'dc'\nclient_id = 'g'\nurl = 'mqtt://127.0.0.1:{}'\n[[bridge.out]]\nfilter = 'a'\n",
+        free_port()
+    );
+    let gateway = GatewayOptions::new().config(&bridge).start();
+    fill(&gateway, "a", 3);
+
+    let socket = gateway.folder().join("data/admin.sock");
+    let (_, body) = admin::send(&socket, "POST /api/v1/queues/dc/move", r#"{"to":"dc"}"#).unwrap();
+    assert!(body.contains("the queue that it is in"), "{body}");
+    assert_eq!(named_queues(&gateway), [("$bridge/dc".to_owned(), 3)]);
 }
