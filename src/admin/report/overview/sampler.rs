@@ -148,7 +148,8 @@ impl OverviewSampler {
     pub fn take_rows(&mut self, status: &Status) -> Vec<HistoryRow> {
         let every = if waiting(status).0 > 0 { ROWS_BACKLOG_MILLIS } else { ROWS_IDLE_MILLIS };
         let is_due = status.uptime_ms.saturating_sub(self.renewed) >= every;
-        let mut rows: Vec<HistoryRow> = self.connections.take_row(status.now(), is_due).into_iter().collect();
+        let mut rows: Vec<HistoryRow> =
+            self.connections.take_row(status.now(), is_due, false).into_iter().collect();
         if is_due || !rows.is_empty() {
             self.renewed = status.uptime_ms;
             rows.extend(self.day.take_rows());
@@ -253,7 +254,7 @@ impl OverviewSampler {
         let mut rows = Vec::from_iter(self.hours.take_due().map(HourSample::row));
         self.record_in_hour(status, 1);
         rows.extend(self.hours.take_due().into_iter().chain(self.hours.current()).map(HourSample::row));
-        rows.extend(self.connections.take_row(status.now(), true));
+        rows.extend(self.connections.take_row(status.now(), true, true));
         rows.extend(self.day.take_rows());
         rows
     }

@@ -168,9 +168,7 @@ impl UplinkHistory {
         }
         // A failback has a short gap too, in which the link still has the primary's error.
         let has_failed = error.is_some() && !self.outages.iter().any(|recorded| recorded.is_at_standby);
-        // A stored outage may have ended before a crash, unless messages wait that were stored with it.
-        let is_stored = status.bridges.iter().any(|it| it.name == link.bridge() && it.had_backlog_at_start());
-        let seen_millis = if is_stored { u64::MAX } else { status.uptime_ms };
+        let seen_millis = if known.is_continued { u64::MAX } else { status.uptime_ms };
         let millis = match offline_ms {
             Some(millis) if has_failed || millis.min(seen_millis) >= CONNECTING_MILLIS => millis,
             None if has_reconnected => link.progress.last_outage_ms,
@@ -303,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_outage_is_listed_only_once_this_process_has_seen_it() {
+    fn a_stored_outage_is_listed_only_if_it_is_known_to_have_lasted() {
         let row = format!(r#"{{"at":{0},"since":{{"":{0}}}}}"#, START - 120_000);
         let stored = [(b"outages"[..].into(), row.as_bytes().into())];
         let watch = &mut OverviewSampler::new(&stored, START);
@@ -313,5 +311,15 @@ mod tests {
         let watch = &mut OverviewSampler::new(&stored, START);
         let failing = LinkSnapshot { last_error: Some("timeout".into()), ..LinkSnapshot::default() };
         assert_eq!(sample(watch, 5, failing).outages[0].duration_ms, 125_000);
+
+        let offline = Status {
+            links: vec![LinkSnapshot::default()],
+            uptime_ms: 6000,
+            started_wall: START,
+            ..Status::default()
+        };
+        let watch = &mut OverviewSampler::new(&watch.take_last_rows(&offline), START);
+        sample(watch, 0, LinkSnapshot::default());
+        assert_eq!(sample(watch, 5, connected(1, 0)).outages_total, 1, "a normal stop has seen it");
     }
 }
