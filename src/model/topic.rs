@@ -3,7 +3,6 @@
 //! [`Filter::parse`] and [`intersection`].
 
 use std::borrow::Cow;
-use std::fmt;
 
 use memchr::{memchr, memchr_iter, memchr3};
 
@@ -109,16 +108,6 @@ impl Filter {
     #[inline]
     pub fn is_shared(&self) -> bool {
         self.share.is_some()
-    }
-}
-
-/// The filter as a client writes it.
-impl fmt::Display for Filter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.share {
-            Some(group) => write!(f, "{SHARE_PREFIX}{group}/{}", self.filter),
-            None => f.write_str(&self.filter),
-        }
     }
 }
 
@@ -349,7 +338,6 @@ mod tests {
         let shared = parse("$share/consumer1/sport/tennis/+").unwrap();
         assert_eq!(shared.share.as_deref(), Some("consumer1"));
         assert_eq!(shared.filter.as_ref(), "sport/tennis/+");
-        assert_eq!(shared.to_string(), "$share/consumer1/sport/tennis/+");
         assert_eq!(parse("$share/g//finance").unwrap().filter.as_ref(), "/finance");
         assert_eq!(parse("$share/g/#").unwrap().filter.as_ref(), "#");
         for bad in ["$share/", "$share//a", "$share/+/a", "$share/g#/a", "$share/#", "$share/a+b/c"] {

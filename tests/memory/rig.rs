@@ -49,7 +49,7 @@ impl Rig {
     pub fn set_acl(&mut self, text: &str) -> Arc<RuleSet> {
         let rules = Arc::new(RuleSet::parse("acl", text, true).expect("the test's rules are valid"));
         let access = AccessRules { rules: Some(Arc::clone(&rules)), ..AccessRules::default() };
-        self.hub.broker_mut().set_access(access, self.now);
+        self.hub.broker_mut().set_access(access, &[], self.now);
         rules
     }
 

@@ -75,30 +75,28 @@ impl Default for ConnectionLimits {
     }
 }
 
-impl ConnectionLimits {
-    /// Most heap bytes that one connection holds under these limits, apart from the driver's buffers and from
-    /// identifiers that [`crate::Connection::seed_inbound`] is given.
-    pub const fn heap_bytes_max(&self) -> usize {
-        // Count two 4-byte slots for each identifier, since the table is at most half full. The sum adds half
-        // again for the old table while it grows.
-        let ids =
-            larger(self.in_flight_publishes_max, self.unreleased_publishes_max).next_power_of_two() * 2 * 4;
-        // Count 24 bytes for each topic alias, and twice that because the lists grow by doubling.
-        let aliases = (self.inbound_aliases_max as usize + self.outbound_aliases_max as usize) * 2 * 24;
-        let topics = self.inbound_alias_bytes_max as usize + self.outbound_alias_bytes_max as usize;
-        // Count a whole CONNECT for the authentication method. The sum adds 256 bytes for `Extras`.
-        let method = self.login_packet_bytes_max as usize;
-        ids + ids / 2 + aliases + topics + method + 256
-    }
-}
-
-const fn larger(a: u16, b: u16) -> usize {
-    if a > b { a as usize } else { b as usize }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl ConnectionLimits {
+        /// Most heap bytes that one connection holds under these limits, apart from the driver's buffers and from
+        /// identifiers that `Connection::seed_inbound` is given.
+        fn heap_bytes_max(&self) -> usize {
+            // Count two 4-byte slots for each identifier, since the table is at most half full. The sum adds half
+            // again for the old table while it grows.
+            let ids = usize::from(self.in_flight_publishes_max.max(self.unreleased_publishes_max))
+                .next_power_of_two()
+                * 2
+                * 4;
+            // Count 24 bytes for each topic alias, and twice that because the lists grow by doubling.
+            let aliases = (self.inbound_aliases_max as usize + self.outbound_aliases_max as usize) * 2 * 24;
+            let topics = self.inbound_alias_bytes_max as usize + self.outbound_alias_bytes_max as usize;
+            // Count a whole CONNECT for the authentication method. The sum adds 256 bytes for `Extras`.
+            let method = self.login_packet_bytes_max as usize;
+            ids + ids / 2 + aliases + topics + method + 256
+        }
+    }
 
     #[test]
     fn the_default_limits_hold_a_connection_to_128_kib() {

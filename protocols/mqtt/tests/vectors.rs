@@ -163,7 +163,11 @@ fn publish_with_all_its_properties() {
         assert_eq!(properties.content_type(), Some("ct"));
         assert_eq!(properties.response_topic(), Some("r"));
         assert_eq!(properties.correlation_data(), Some(&b"\x00\xff"[..]));
-        assert!(properties.subscription_identifiers().map(|id| id.get()).eq([128, 7]));
+        let ids = properties.iter().filter_map(|property| match property {
+            tidegate_mqtt::Property::SubscriptionIdentifier(id) => Some(id.get()),
+            _ => None,
+        });
+        assert!(ids.eq([128, 7]));
         assert_eq!(properties.topic_alias().map(|alias| alias.get()), Some(1));
         assert!(properties.user_properties().eq([("k", "v"), ("k", "w")]));
         assert_eq!(properties.iter().count(), 10);

@@ -106,31 +106,6 @@ impl Default for ConnectionLimits {
     }
 }
 
-impl ConnectionLimits {
-    /// Most heap bytes that one connection holds under these limits, apart from the driver's buffers.
-    pub const fn heap_bytes_max(&self) -> usize {
-        let line = self.decode.header_line_bytes_max as usize;
-        // Count each 24-byte receipt entry three times: a growing list briefly exists in both sizes.
-        let receipts = self.receipts_max as usize * 24 * 3 + self.receipt_bytes_max as usize + line;
-        // Count each subscription three times: a B-tree node may be half empty, and has 12 pointers beside its 11
-        // entries.
-        let subscriptions = self.subscriptions_max as usize * 64 * 3;
-        let deliveries = self.deliveries_max as usize * (32 * 2 + 24);
-        // Count the tags of the last ACK (8 bytes each) and the keys that transactions keep (16 bytes each).
-        let settled = self.deliveries_max as usize * (8 + 16) * 3;
-        let transactions = self.transactions_max as usize * 64 * 3;
-        // Count the receipt of a faulty frame twice: once as it is kept, and once in the encoded ERROR.
-        let closing = 2 * line + 4096;
-        receipts
-            + subscriptions
-            + deliveries
-            + settled
-            + transactions
-            + closing
-            + self.identifier_bytes_max as usize
-    }
-}
-
 /// What a server wants from its connections, beside limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionOptions {
@@ -172,6 +147,31 @@ pub struct ConnectionSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl ConnectionLimits {
+        /// Most heap bytes that one connection holds under these limits, apart from the driver's buffers.
+        fn heap_bytes_max(&self) -> usize {
+            let line = self.decode.header_line_bytes_max as usize;
+            // Count each 24-byte receipt entry three times: a growing list briefly exists in both sizes.
+            let receipts = self.receipts_max as usize * 24 * 3 + self.receipt_bytes_max as usize + line;
+            // Count each subscription three times: a B-tree node may be half empty, and has 12 pointers beside its 11
+            // entries.
+            let subscriptions = self.subscriptions_max as usize * 64 * 3;
+            let deliveries = self.deliveries_max as usize * (32 * 2 + 24);
+            // Count the tags of the last ACK (8 bytes each) and the keys that transactions keep (16 bytes each).
+            let settled = self.deliveries_max as usize * (8 + 16) * 3;
+            let transactions = self.transactions_max as usize * 64 * 3;
+            // Count the receipt of a faulty frame twice: once as it is kept, and once in the encoded ERROR.
+            let closing = 2 * line + 4096;
+            receipts
+                + subscriptions
+                + deliveries
+                + settled
+                + transactions
+                + closing
+                + self.identifier_bytes_max as usize
+        }
+    }
 
     #[test]
     fn the_default_limits_hold_a_connection_to_512_kib() {

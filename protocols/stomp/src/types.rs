@@ -143,11 +143,6 @@ impl Command {
         matches!(self, Command::Connect | Command::Stomp)
     }
 
-    /// Whether only a server sends the command.
-    pub const fn is_from_server(self) -> bool {
-        matches!(self, Command::Connected | Command::Message | Command::Receipt | Command::Error)
-    }
-
     /// Whether headers are written as they are, without escapes, in every version (STOMP 1.1, "Value
     /// Encoding").
     pub(crate) const fn is_plain(self) -> bool {

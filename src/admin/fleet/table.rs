@@ -141,11 +141,6 @@ impl FleetTable {
         all
     }
 
-    /// The number of gateways.
-    pub fn len(&self) -> usize {
-        self.gateways.len()
-    }
-
     /// Whether no gateway is known.
     pub fn is_empty(&self) -> bool {
         self.gateways.is_empty()
@@ -279,6 +274,6 @@ mod tests {
         for n in 0..GATEWAYS_MAX + 5 {
             table.receive(&format!("{n}/online"), b"1", 0);
         }
-        assert_eq!((table.len(), table.left_out()), (GATEWAYS_MAX, 5));
+        assert_eq!((table.gateways.len(), table.left_out()), (GATEWAYS_MAX, 5));
     }
 }

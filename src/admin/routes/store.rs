@@ -202,7 +202,7 @@ pub fn backup_in(tools: &StoreTools, to: &Path, passwords: &Path) -> Result<Valu
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => BackupPasswords::Absent,
         Err(error) => return Err(StoreError::Options(cannot_read(passwords, &error))),
     };
-    let bytes = tools.backup_with(to, &passwords)?;
+    let bytes = tools.backup(to, &passwords)?;
     Ok(
         json!({ "backup": to.display().to_string(), "file_bytes": bytes, "passwords": passwords != BackupPasswords::Absent }),
     )

@@ -24,7 +24,11 @@ fn told(rig: &mut Rig) -> Vec<(RejectionCause, String, u64)> {
 fn what_is_denied_is_told_with_its_rule_and_counted_while_it_is_the_same() {
     let mut rig = Rig::new();
     let rules = RuleSet::parse("acl", "deny write secret/#\nallow write,read #\ndeny read x", false).unwrap();
-    rig.broker.set_access(AccessRules { rules: Some(Arc::new(rules)), ..AccessRules::default() }, rig.now());
+    rig.broker.set_access(
+        AccessRules { rules: Some(Arc::new(rules)), ..AccessRules::default() },
+        &[],
+        rig.now(),
+    );
     let conn = rig.transient("a");
     for n in 1..=5 {
         rig.publish(conn, "secret/1", "x", Qos::AtLeastOnce, n);
@@ -101,7 +105,11 @@ fn a_denied_topic_is_told_only_while_it_stops_its_queue() {
     let def = QueueDef { name: "jobs".into(), bind: vec!["orders/#".into()], ..QueueDef::default() };
     let mut rig = rig_with(vec![def]);
     let rules = RuleSet::parse("acl", "deny read orders/secret client w", true).unwrap();
-    rig.broker.set_access(AccessRules { rules: Some(Arc::new(rules)), ..AccessRules::default() }, rig.now());
+    rig.broker.set_access(
+        AccessRules { rules: Some(Arc::new(rules)), ..AccessRules::default() },
+        &[],
+        rig.now(),
+    );
     let worker = rig.worker("w");
     let trusted = rig.transient("trusted");
     rig.consume(trusted, ConsumeRequest { messages_max: 1, ..consumer(1) });

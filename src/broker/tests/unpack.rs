@@ -89,7 +89,7 @@ impl Rig {
 
     fn set_acl(&mut self, text: &str) {
         let rules = Some(Arc::new(RuleSet::parse("acl", text, true).unwrap()));
-        self.broker.set_access(AccessRules { rules, ..AccessRules::default() }, self.now());
+        self.broker.set_access(AccessRules { rules, ..AccessRules::default() }, &[], self.now());
     }
 
     fn failing(&self) -> Vec<FailingSite> {

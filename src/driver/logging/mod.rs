@@ -62,7 +62,6 @@ pub enum LogError {
 
 /// Keeps the log's thread alive; dropping it writes out what waits, for a second at most.
 pub struct LogGuard {
-    dropped: ErrorCounter,
     level: Option<LevelSwitch>,
     workers: Vec<Worker>,
 }
@@ -129,17 +128,6 @@ impl LogGuard {
     /// A handle that changes the log level while the process runs.
     pub fn level_switch(&self) -> LevelSwitch {
         self.level.clone().unwrap_or(LevelSwitch { handle: None, variable: None })
-    }
-
-    /// Lines that were dropped since the start.
-    pub(crate) fn lines_dropped(&self) -> usize {
-        self.dropped.dropped_lines()
-    }
-}
-
-impl fmt::Debug for LogGuard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogGuard").field("lines_dropped", &self.lines_dropped()).finish_non_exhaustive()
     }
 }
 
@@ -256,7 +244,7 @@ fn lines(target: impl Write + Send + 'static, format: LogFormat) -> (Lines, LogG
     let builder = NonBlockingBuilder::default().lossy(true).thread_name("log");
     let (queue, worker) = builder.buffered_lines_limit(LINES_WAITING_MAX).finish(target);
     let dropped = queue.error_counter();
-    let guard = LogGuard { dropped: dropped.clone(), level: None, workers: vec![Worker(Some(worker))] };
+    let guard = LogGuard { level: None, workers: vec![Worker(Some(worker))] };
     (Lines { queue, dropped, reported: Arc::default(), format }, guard)
 }
 
@@ -437,7 +425,8 @@ mod tests {
     fn a_reader_that_stalls_costs_lines_and_never_time_and_their_number_is_told() {
         let (open, gate) = sync_channel(1);
         let text: Arc<Mutex<Vec<u8>>> = Arc::default();
-        let (lines, guard) = lines(Sink { text: Arc::clone(&text), gate: Some(gate) }, LogFormat::Human);
+        let (lines, _guard) = lines(Sink { text: Arc::clone(&text), gate: Some(gate) }, LogFormat::Human);
+        let dropped = lines.dropped.clone();
         let subscriber = tracing_subscriber::registry().with(layer(LogFormat::Human, false, lines));
         let told = || String::from_utf8_lossy(&text.lock().unwrap()).contains("log lines were dropped");
         tracing::subscriber::with_default(subscriber, || {
@@ -445,7 +434,7 @@ mod tests {
             for number in 0..LINES_WAITING_MAX + 100 {
                 tracing::info!(number, "early");
             }
-            assert!(guard.lines_dropped() >= 90, "{}", guard.lines_dropped());
+            assert!(dropped.dropped_lines() >= 90, "{}", dropped.dropped_lines());
             drop(open);
             let end = std::time::Instant::now() + std::time::Duration::from_secs(60);
             while !told() && std::time::Instant::now() < end {

@@ -40,7 +40,12 @@ fn a_backup_of_such_a_store_is_restored_with_the_right_sums() {
         let [path, backup, restored, passwords] =
             ["old.db", "backup.db", "new.db", "passwords"].map(|name| folder.path().join(name));
         miscounted(&path, counted);
-        Driver::open(options(&path)).unwrap().store.tools().backup(&backup).unwrap();
+        Driver::open(options(&path))
+            .unwrap()
+            .store
+            .tools()
+            .backup(&backup, &crate::BackupPasswords::Unknown)
+            .unwrap();
         restore(&backup, &options(&restored), PasswordFile { path: &passwords, is_replaced: false }).unwrap();
         let found = verify_file(&options(&restored)).unwrap();
         assert_eq!((found.problems, found.warnings), (vec![], vec![]));

@@ -266,7 +266,7 @@ fn assert_restores_all(files: &Files, from: &Path) {
 
 fn backup_has_all(files: &Files) {
     let run = Driver::open(files.write_to_folder()).unwrap();
-    run.store.tools().backup(&files.path("backup")).unwrap();
+    run.store.tools().backup(&files.path("backup"), &crate::BackupPasswords::Unknown).unwrap();
     assert_restores_all(files, &files.path("backup"));
 }
 
@@ -432,7 +432,7 @@ fn assert_damaged_checkpoint_is_reported(file: usize, queue: u32) {
     let (files, run) = Files::sparse().in_use();
     files.make_room();
     // A backup begins with a checkpoint. The store stays open, so the commit before lacks the damaged page.
-    run.store.tools().backup(&files.path("backup")).unwrap();
+    run.store.tools().backup(&files.path("backup"), &crate::BackupPasswords::Unknown).unwrap();
     let files = files.with_damaged_message(file, TAIL - 1);
 
     assert_ne!(verify_file(&files.write_to_folder()).unwrap().problem_count, 0);

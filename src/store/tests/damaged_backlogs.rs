@@ -69,7 +69,7 @@ fn a_wrong_system_page_of_a_backlog_file_in_use_restarts_the_gateway_and_loses_n
     content[pages["redb's list of tables, leaf"][0] as usize + 20] ^= 1;
     std::fs::write(&card, content).unwrap();
     // A backup begins with a checkpoint.
-    let _ = run.store.tools().backup(&folder.path().join("backup"));
+    let _ = run.store.tools().backup(&folder.path().join("backup"), &crate::BackupPasswords::Unknown);
     assert!(run.wait_failed().contains("a backlog file is damaged"));
     drop(run);
     assert_eq!(numbers_of(&mut open(with_card(&store, &card)), IMAGES), Vec::from_iter(1..3101));
@@ -104,7 +104,7 @@ fn a_damaged_first_page_of_a_backlog_file_does_not_undo_its_last_checkpoint() {
         let mut run = open(with_card(&store, &card));
         fill(&mut run, 1..101);
         // A backup begins with a checkpoint. The files are then as a kill leaves them.
-        run.store.tools().backup(&folder.path().join("backup")).unwrap();
+        run.store.tools().backup(&folder.path().join("backup"), &crate::BackupPasswords::Unknown).unwrap();
         let [main, mut content] = [&store, &card].map(|file| std::fs::read(file).unwrap());
         run.store.close().unwrap();
         let first = Superblock::read(&SimMedia::from_image(content.clone())).unwrap().cold_at();

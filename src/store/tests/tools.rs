@@ -45,13 +45,13 @@ fn a_backup_of_a_store_in_use_holds_everything_acknowledged_before_it() {
     let tools = run.store.tools();
     let tools_thread = tools.clone();
     let to = backup.clone();
-    let copying = std::thread::spawn(move || tools_thread.backup(&to));
+    let copying = std::thread::spawn(move || tools_thread.backup(&to, &crate::BackupPasswords::Unknown));
     // The store goes on meanwhile.
     for seq in 6001..=6200 {
         run.commit(vec![enqueue(1, seq, numbered(seq, LEN))]);
     }
     assert!(copying.join().unwrap().unwrap() > 3_000_000);
-    assert!(tools.backup(&backup).is_err(), "nothing is overwritten");
+    assert!(tools.backup(&backup, &crate::BackupPasswords::Unknown).is_err(), "nothing is overwritten");
     assert_eq!(run.read_all(2, 1).len(), 6000);
     let mut copy = Driver::open(options(&backup)).unwrap();
     assert_eq!(copy.recovered.renamed_file, None);
@@ -83,12 +83,13 @@ fn no_backup_is_made_while_a_backlog_file_with_messages_is_missing() {
 
     std::fs::rename(&card, &drawer).unwrap();
     let run = backlogs::open(backlogs::with_card(&path, &card));
-    let refusal = run.store.tools().backup(&backup).unwrap_err().to_string();
+    let refusal =
+        run.store.tools().backup(&backup, &crate::BackupPasswords::Unknown).unwrap_err().to_string();
     assert!(refusal.contains("would lack the messages") && !backup.exists(), "{refusal}");
 
     std::fs::rename(&drawer, &card).unwrap();
     run.store.poll_backlogs_at_once();
-    run.store.tools().backup(&backup).unwrap();
+    run.store.tools().backup(&backup, &crate::BackupPasswords::Unknown).unwrap();
     let mut copy = Driver::open(options(&backup)).unwrap();
     assert_eq!(backlogs::numbers_of(&mut copy, backlogs::IMAGES), Vec::from_iter(1..11));
 }
@@ -142,7 +143,7 @@ fn others_cannot_read_store_backup_or_folder_and_compaction_keeps_the_mode() {
     let mode = |path: &std::path::Path| path.metadata().unwrap().mode() & 0o777;
     let mut run = Driver::open(options(&path)).unwrap();
     fill(&mut run, 100);
-    run.store.tools().backup(&backup).unwrap();
+    run.store.tools().backup(&backup, &crate::BackupPasswords::Unknown).unwrap();
     for made in [&path, &backup].into_iter().flat_map(|file| [&**file, file.parent().unwrap()]) {
         assert_eq!(mode(made) & 0o007, 0, "{}", made.display());
     }

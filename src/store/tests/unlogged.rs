@@ -312,7 +312,7 @@ fn a_compaction_and_a_backup_beside_an_unlogged_batch_have_all_of_it() {
     let large = run.submit(rejection(), true);
     run.store.tools().compact().unwrap();
     run.wait_durable(large);
-    run.store.tools().backup(&backup).unwrap();
+    run.store.tools().backup(&backup, &crate::BackupPasswords::Unknown).unwrap();
     drop(run);
 
     assert!(has_rejection(&mut Driver::open(both_files).unwrap()));

@@ -101,7 +101,7 @@ fn an_unreadable_system_page_after_a_kill_does_not_undo_the_last_checkpoint_of_a
     let mut run = start(&own, &card);
     fill(&mut run, 1..51);
     // A backup begins with a checkpoint.
-    run.store.tools().backup(&folder.path().join("backup")).unwrap();
+    run.store.tools().backup(&folder.path().join("backup"), &crate::BackupPasswords::Unknown).unwrap();
     let [own, card] = [own, card].map(|media| Arc::new(media.after_kill()));
     card.make_unreadable(pages_by_kind(&card)["redb's list of tables, leaf"][0]);
     assert_eq!(numbers_of(&mut start(&own, &card), IMAGES), Vec::from_iter(1..51));

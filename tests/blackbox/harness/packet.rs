@@ -2,8 +2,7 @@
 
 use tidegate_mqtt::packet::{Ack, Publish};
 use tidegate_mqtt::{
-    Encode, Packet as Decoded, PacketId, Properties, Property, Qos, ReasonCode, SubscriptionId, TopicAlias,
-    Version,
+    Encode, Packet as Decoded, PacketId, Properties, Property, Qos, ReasonCode, TopicAlias, Version,
 };
 
 /// The answer to CONNECT.
@@ -106,7 +105,13 @@ impl Message {
             id: publish.packet_id.map_or(0, PacketId::get),
             expiry: properties.message_expiry_interval(),
             alias: properties.topic_alias().map(TopicAlias::get),
-            subscription_ids: properties.subscription_identifiers().map(SubscriptionId::get).collect(),
+            subscription_ids: properties
+                .iter()
+                .filter_map(|property| match property {
+                    Property::SubscriptionIdentifier(id) => Some(id.get()),
+                    _ => None,
+                })
+                .collect(),
             text: properties.payload_format_indicator() == Some(true),
             bytes: properties.payload_format_indicator() == Some(false),
             content_type: properties.content_type().map(Into::into),

@@ -19,8 +19,8 @@
 //!    another reason: [`Connection::disconnect`]. Both are final.
 //!
 //! # Bounds
-//! A connection holds the packet identifiers in use, the topics of aliases and the authentication method; see
-//! [`ConnectionLimits::heap_bytes_max`]. It holds no packet and no payload.
+//! A connection holds the packet identifiers in use, the topics of aliases and the authentication method: at most
+//! 128 KiB under the default [`ConnectionLimits`]. It holds no packet and no payload.
 
 mod alias;
 mod event;

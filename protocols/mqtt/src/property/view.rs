@@ -4,7 +4,6 @@ use super::{Property, PropertyContext, PropertyId};
 use crate::error::{DecodeError, LimitExceeded, Malformed, ProtocolViolation};
 use crate::limits::DecodeLimits;
 use crate::reader::Reader;
-use crate::types::SubscriptionId;
 use core::fmt;
 
 /// A valid property block: known properties that its packet may carry, in range, none of them twice that may
@@ -106,31 +105,12 @@ impl<'a> Properties<'a> {
         })
     }
 
-    /// The subscription identifiers, in order (MQTT 5.0, 3.3.2.3.8).
-    pub fn subscription_identifiers(&self) -> impl Iterator<Item = SubscriptionId> + Clone + use<'a> {
-        let is_present = self.contains(PropertyId::SubscriptionIdentifier);
-        let iter = if is_present { self.iter() } else { Properties::EMPTY.iter() };
-        iter.filter_map(|property| match property {
-            Property::SubscriptionIdentifier(id) => Some(id),
-            _ => None,
-        })
-    }
-
     #[inline]
     pub(super) fn find(&self, id: PropertyId) -> Option<Property<'a>> {
         if !self.contains(id) {
             return None;
         }
         self.iter().find(|property| property.id() == id)
-    }
-}
-
-impl<'a> IntoIterator for Properties<'a> {
-    type Item = Property<'a>;
-    type IntoIter = PropertiesIter<'a>;
-
-    fn into_iter(self) -> PropertiesIter<'a> {
-        self.iter()
     }
 }
 

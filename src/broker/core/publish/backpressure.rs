@@ -53,6 +53,7 @@ impl CommandOutcome {
     }
 
     /// The command, if it is to be tried again.
+    #[cfg(any(test, feature = "simulation"))]
     pub fn not_now(self) -> Option<DeferredCommand> {
         match self {
             Self::NotNow(later) => Some(later),

@@ -10,14 +10,9 @@ use tidegate_model::{CloseReason, ConnId, Now};
 use crate::Broker;
 
 impl Broker {
-    /// Replaces the users and the ACL, for existing sessions too.
-    pub fn set_access(&mut self, access: AccessRules, now: Now) {
-        self.set_access_and_end(access, &[], now);
-    }
-
-    /// Replaces the users and the ACL, and closes the connections `ended`. Their wills and unacknowledged
-    /// deliveries are handled under the new rules.
-    pub fn set_access_and_end(&mut self, access: AccessRules, ended: &[ConnId], now: Now) {
+    /// Replaces the users and the ACL, for existing sessions too, and closes the connections `ended`. Their wills
+    /// and unacknowledged deliveries are handled under the new rules.
+    pub fn set_access(&mut self, access: AccessRules, ended: &[ConnId], now: Now) {
         self.operate.outdate_counts();
         self.dispatcher.set_access(access);
         for conn in ended {
