@@ -339,16 +339,18 @@ fn a_copy_that_differs_only_in_its_path_mark_is_no_news() {
 }
 
 #[test]
-fn a_sleeping_device_gets_the_copy_of_qos_1_after_that_of_qos_0() {
-    let mut rig = Rig::new();
-    let valve = rig.connect_with("valve", |_| {});
-    rig.subscribe(valve, "t/#", Qos::AtLeastOnce);
-    rig.lose(valve);
-    let bridge = bridge(&mut rig);
-    for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::AtMostOnce, Qos::AtLeastOnce] {
-        let copy = rig.message("t/set", "21", qos, true);
-        replay_message(&mut rig, bridge, copy);
+fn a_sleeping_device_gets_the_second_copy_once_after_one_of_qos_0() {
+    for (second, received) in [(ReplayKind::SecondCopy, &["21"][..]), (ReplayKind::Copy, &[])] {
+        let mut rig = Rig::new();
+        let valve = rig.connect_with("valve", |_| {});
+        rig.subscribe(valve, "t/#", Qos::AtLeastOnce);
+        rig.lose(valve);
+        let bridge = bridge(&mut rig);
+        for (qos, kind) in [(Qos::AtMostOnce, ReplayKind::Copy), (Qos::AtLeastOnce, second)].repeat(2) {
+            let request = PublishRequest { tag: ReplyTag(1), message: rig.message("t/set", "21", qos, true) };
+            rig.send(bridge, ClientCommand::Link(LinkCommand::Replay { request, kind }));
+        }
+        let valve = rig.connect_with("valve", |_| {});
+        assert_eq!(rig.drain(valve), received);
     }
-    let valve = rig.connect_with("valve", |_| {});
-    assert_eq!(rig.drain(valve), ["21"]);
 }

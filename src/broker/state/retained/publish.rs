@@ -111,6 +111,12 @@ impl RetainedMessages {
         policy: RetainPolicy,
         cx: &mut RetainedContext<'_>,
     ) -> ReplayDecision {
+        let has_only_qos0 = || self.get(copy.topic()).is_some_and(|local| local.qos() == Qos::AtMostOnce);
+        let kind = match kind {
+            ReplayKind::SecondCopy if has_only_qos0() => ReplayKind::CopyOrNews,
+            ReplayKind::SecondCopy => ReplayKind::Copy,
+            other => other,
+        };
         let Some(copy) = self.with_sync(cx, |sync, cx| sync.admit_replayed(bridge, copy, kind, cx)) else {
             return ReplayDecision::Skip;
         };
@@ -126,7 +132,7 @@ impl RetainedMessages {
 
         let is_repeat = match kind {
             // Treat a QoS 0 copy as a repeat: it leaves no fingerprint, and may be lost rather than repeated.
-            ReplayKind::Copy => was_delivered || copy.qos() == Qos::AtMostOnce,
+            ReplayKind::Copy | ReplayKind::SecondCopy => was_delivered || copy.qos() == Qos::AtMostOnce,
             ReplayKind::CopyOfOwn => true,
             ReplayKind::CopyOrNews | ReplayKind::InDoubt => false,
         };

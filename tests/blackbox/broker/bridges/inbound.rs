@@ -71,6 +71,29 @@ fn overlapping_in_filters_deliver_each_of_several_equal_commands_once() {
     }
 }
 
+#[test]
+fn a_sleeping_device_gets_a_setpoint_whose_own_filter_has_qos_0() {
+    let central = Gateway::start();
+    let mut operator = Login::fresh(Version::V5, "operator").open(central.address()).unwrap();
+    let uplink = Proxy::to(central.address()).unwrap();
+    let gateway = site(
+        uplink.address(),
+        "in = [{ filter = 'cmnd/set', qos = 0 }, { filter = 'cmnd/#' }]\nsession_expiry = '0s'",
+    );
+    let valve = Login::persistent(Version::V5, "valve");
+    let mut awake = valve.open(gateway.address()).unwrap();
+    awake.subscribe("cmnd/#", 1).unwrap();
+    awake.disconnect().unwrap();
+    let mut witness = subscriber(&gateway, "witness", "cmnd/#");
+
+    uplink.cut();
+    await_state(&gateway, false);
+    operator.publish(&Message { retain: true, ..Message::new("cmnd/set", "21", 1) }).unwrap();
+    uplink.mend();
+    while witness.message().unwrap().qos == 0 {}
+    assert_eq!(valve.open(gateway.address()).unwrap().message().unwrap().text(), "21");
+}
+
 fn with_deadline(message: Message, deadline: &str) -> Message {
     Message { user: vec![("until".into(), deadline.into())], ..message }
 }

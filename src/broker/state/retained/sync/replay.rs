@@ -36,9 +36,6 @@ impl RetainedSync {
         if !replaces && kind != ReplayKind::InDoubt && MessageOrigin::Bridge(key).is_late(message) {
             return None;
         }
-        // Let an equal copy with a higher QoS enter: a sleeping device has missed the one of a filter with QoS 0.
-        let is_news = local.is_some_and(|local| local.qos() < message.qos());
-        let kind = if is_news && kind == ReplayKind::Copy { ReplayKind::CopyOrNews } else { kind };
         let link = self.link_of(cx.queues.session(key));
         let Some(at) = link.filter(|at| self.bridges[at.bridge].syncs(topic)) else {
             let is_known =
@@ -61,7 +58,7 @@ impl RetainedSync {
             bridge.links[at.link].record_equal_copy(topic);
         }
         let is_known = match kind {
-            ReplayKind::Copy => is_equal,
+            ReplayKind::Copy | ReplayKind::SecondCopy => is_equal,
             // Skip a copy of this gateway's own value if there is a local one, which is at least as new.
             ReplayKind::CopyOfOwn => local.is_some(),
             ReplayKind::CopyOrNews | ReplayKind::InDoubt => false,
