@@ -85,6 +85,8 @@ pub struct Message {
     pub exclusion: Exclusion,
     /// The first broker behind the uplink has taken it.
     pub has_crossed: bool,
+    /// It has left the unpacker while its site sent no packs.
+    pub came_singly: bool,
     /// How often a scripted broker has rejected it.
     pub rejections: u32,
     /// A scripted broker has lost it, or a piece of it.
@@ -154,6 +156,7 @@ impl Model {
             excuses: Excuses { loss, ..Excuses::default() },
             exclusion: Exclusion::Forwarded,
             has_crossed: false,
+            came_singly: false,
             rejections: 0,
             is_lost_by_broker: false,
             no_subscriber: None,

@@ -56,14 +56,15 @@ impl World {
     /// The central broker has taken `publish`. packs-details.md: a restored unpacker resends the values that came
     /// without a pack, and so undoes the changes between its backup and the restore.
     pub fn excuse_restored_value(&mut self, publish: &Publish) {
-        let Some(replaced_at) = self.store_replaced_at else { return };
-        let Some(value) = model::number(&publish.payload).map(|number| &self.model.messages[number]) else {
-            return;
-        };
-        let came_singly =
+        let Some(number) = model::number(&publish.payload) else { return };
+        let value = &mut self.model.messages[number];
+        value.came_singly |=
             self.setup.unpacker == Some(Unpacker::Central) && self.sites[value.site].bridge.pack.is_none();
-        let is_resent = publish.retain && value.arrived_at.is_some_and(|at| at < replaced_at);
-        if came_singly && is_resent {
+
+        let Some(replaced_at) = self.store_replaced_at else { return };
+        // A real central broker shows a message only to its consumer, which does not see RETAIN.
+        let may_be_retained = publish.retain || self.scripted.is_empty();
+        if value.came_singly && may_be_retained && value.arrived_at.is_some_and(|at| at < replaced_at) {
             let undone =
                 self.model.changes(&publish.topic).rfind(|(_, change)| change.sent_at <= Some(replaced_at));
             self.model.excuse_changes(undone.map(|(number, _)| number));

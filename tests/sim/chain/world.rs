@@ -397,6 +397,7 @@ impl World {
                 // A scripted broker tells what it takes, also while its consumer is not subscribed.
                 if self.scripted.is_empty() {
                     self.excuse_replaced_change(&publish);
+                    self.excuse_restored_value(&publish);
                 }
                 self.feed_flow(&publish);
                 self.model.arrive(host, &publish, now)?;
